@@ -26,7 +26,7 @@ fn decoded(text: &str) -> Option<String> {
     let mut bytes = Vec::from(parts.next()?);
     for part in parts {
         let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|own| *own != 0)?);
+        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|byte| *byte != 0)?);
         bytes.extend(rest.bytes());
     }
     String::from_utf8(bytes).ok()
@@ -39,31 +39,39 @@ impl ConnectionInfo {
     ///
     /// 42601 if it is malformed, or has an unsupported key.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
-        let mut own = Self::default();
+        let mut info = Self::default();
         let read =
             match text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://")) {
                 _ if 10_000 < text.len() => None,
-                Some(rest) => own.read_url(rest),
-                None => own.read_list(text),
+                Some(rest) => info.read_url(rest),
+                None => info.read_list(text),
             };
-        if read.is_none() || own.0.keys().any(|key| KEYS.split(", ").all(|own| own != key)) {
+        if read.is_none()
+            || info.0.keys().any(|key| KEYS.split(", ").all(|supported_key| supported_key != key))
+        {
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "invalid connection string syntax")
                 .hint(format!("Write postgresql://user@host:5432/database?key=value, or a list of key=value. The keys are {KEYS}.")));
         }
-        Ok(own)
+        Ok(info)
     }
 
     fn read_url(&mut self, rest: &str) -> Option<()> {
         let (login, rest) =
-            rest.split_once('@').filter(|own| !own.0.contains('/')).unwrap_or(("", rest));
+            rest.split_once('@').filter(|parts| !parts.0.contains('/')).unwrap_or(("", rest));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (addresses, database) = rest.split_once('/').unwrap_or((rest, ""));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (hosts, ports): (Vec<_>, Vec<_>) = addresses
             .split(',')
-            .map(|own| own.rsplit_once(':').filter(|_| !own.ends_with(']')).unwrap_or((own, "")))
+            .map(|address| {
+                address
+                    .rsplit_once(':')
+                    .filter(|_| !address.ends_with(']'))
+                    .unwrap_or((address, ""))
+            })
             .unzip();
-        let (hosts, ports) = (hosts.join(",").replace(['[', ']'], ""), ports.join(","));
+        let hosts = hosts.join(",").replace(['[', ']'], "");
+        let ports = ports.join(",");
         let fixed = [
             ("user", user),
             ("password", password),
@@ -74,7 +82,7 @@ impl ConnectionInfo {
         for pair in fixed
             .map(Some)
             .into_iter()
-            .chain(query.split_terminator('&').map(|own| own.split_once('=')))
+            .chain(query.split_terminator('&').map(|parameter| parameter.split_once('=')))
         {
             self.set(pair?.0, &decoded(pair?.1)?);
         }
@@ -85,13 +93,15 @@ impl ConnectionInfo {
         while !text.trim_start().is_empty() {
             let (key, rest) = text.split_once('=')?;
             let quoted = rest.trim_start().strip_prefix('\'');
-            let (mut chars, mut value) =
-                (quoted.unwrap_or(rest.trim_start()).chars(), String::new());
+            let mut chars = quoted.unwrap_or(rest.trim_start()).chars();
+            let mut value = String::new();
             loop {
                 match chars.next() {
                     Some('\\') => value.push(chars.next()?),
                     Some('\'') if quoted.is_some() => break,
-                    end if quoted.is_none() && end.is_none_or(|own| own.is_ascii_whitespace()) => {
+                    end if quoted.is_none()
+                        && end.is_none_or(|character| character.is_ascii_whitespace()) =>
+                    {
                         break;
                     }
                     other => value.push(other?),
@@ -137,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_url_equals_its_list() {
-        let list = |text| ConnectionInfo::parse(text).map(|own| own.to_list());
+        let list = |text| ConnectionInfo::parse(text).map(|info| info.to_list());
         let expected =
             r"dbname='d' host='::1,h' password='\' @' port=',6' sslmode='require' user='u'";
         assert_eq!(list("postgres://u:'%20%40@[::1],h:6/d?sslmode=require").unwrap(), expected);

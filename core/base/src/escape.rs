@@ -55,7 +55,8 @@ pub fn without_escapes(
     mark: char,
     forms: EscapeForms<'_>,
 ) -> Result<String, (EscapeFault, usize)> {
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((plain, after)) = rest.split_once(mark) {
         out.push_str(plain);
         let doubled = after.strip_prefix(mark);

@@ -151,7 +151,8 @@ mod tests {
 
     /// Returns how many slots and how many tags the hashes use in a table with 4,096 slots.
     fn spread(hashes: impl Iterator<Item = u64>) -> (usize, usize) {
-        let (mut places, mut tags) = (BTreeSet::new(), BTreeSet::new());
+        let mut places = BTreeSet::new();
+        let mut tags = BTreeSet::new();
         for hash in hashes {
             places.insert(hash & 0xfff);
             tags.insert(hash >> 57);

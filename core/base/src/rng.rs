@@ -91,7 +91,8 @@ impl SeededRng {
 
     /// Returns a number in `[0, 1)`.
     pub fn unit(&mut self) -> f64 {
-        let (first, mixed) = (self.0[0], self.0[0] ^ self.0[1]);
+        let first = self.0[0];
+        let mixed = self.0[0] ^ self.0[1];
         self.0 = [first.rotate_left(24) ^ mixed ^ (mixed << 16), mixed.rotate_left(37)];
         (first.wrapping_mul(5).rotate_left(7).wrapping_mul(9) >> 12) as f64 / (1u64 << 52) as f64
     }

@@ -84,8 +84,10 @@ mod tests {
 
     #[test]
     fn each_clone_keeps_the_entries_of_an_ordinary_map() {
-        let (mut rng, mut clones) = (Rng::new(1), Vec::new());
-        let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+        let mut rng = Rng::new(1);
+        let mut clones = Vec::new();
+        let mut map = SharedMap::default();
+        let mut model = BTreeMap::new();
         for step in 0..20_000 {
             let key = rng.below(1_000);
             let value = rng.chance(if step < 8_000 { 0.7 } else { 0.01 }).then_some(step);

@@ -14,11 +14,11 @@ impl<const BYTES_MAX: usize> RoleBudget<BYTES_MAX> {
     /// Adds bytes to those of the role with this OID. Returns false and adds nothing if the role would have too much.
     #[must_use]
     pub fn take(&mut self, role: u32, bytes: usize) -> bool {
-        let own = self.0.get(&role).copied().unwrap_or(0);
-        let others = self.0.values().sum::<usize>() - own;
-        let fits = others + 2 * (own + bytes) <= BYTES_MAX;
+        let role_bytes = self.0.get(&role).copied().unwrap_or(0);
+        let others = self.0.values().sum::<usize>() - role_bytes;
+        let fits = others + 2 * (role_bytes + bytes) <= BYTES_MAX;
         if fits {
-            self.0.insert(role, own + bytes);
+            self.0.insert(role, role_bytes + bytes);
         }
         fits
     }
@@ -26,7 +26,7 @@ impl<const BYTES_MAX: usize> RoleBudget<BYTES_MAX> {
     /// Returns bytes that the role has taken.
     pub fn release(&mut self, role: u32, bytes: usize) {
         match self.0.get_mut(&role) {
-            Some(own) if bytes < *own => *own -= bytes,
+            Some(role_bytes) if bytes < *role_bytes => *role_bytes -= bytes,
             _ => drop(self.0.remove(&role)),
         }
     }

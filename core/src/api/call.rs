@@ -75,8 +75,8 @@ impl<'a> RunningCall<'a> {
         control: &'a CallControl,
         ApiRequest { origin, credential, call, options }: ApiRequest,
     ) -> Result<ApiAnswer, SqlError> {
-        let (clock, login_timeout) =
-            (&instance.services.clock, instance.services.server.borrow().login_timeout);
+        let clock = &instance.services.clock;
+        let login_timeout = instance.services.server.borrow().login_timeout;
         let began = clock.now().mono;
         let deadline = options
             .timeout
@@ -88,10 +88,15 @@ impl<'a> RunningCall<'a> {
             false => clock.timeout(login_timeout, instance.identify(&origin, &credential)).await,
         };
         let caller = identified.unwrap_or_else(|_| Err(cancelled("login timeout")))?;
-        let (role, catalog_version) = (caller.principal.oid, caller.state.catalog.version());
+
+        // A call with a query id is registered under its role and that id.
+        let role = caller.principal.oid;
+        let catalog_version = caller.state.catalog.version();
         control
             .name
             .replace((!options.query_id.is_empty()).then(|| (role, options.query_id.clone())));
+
+        // Create the state of the call, and run it.
         let is_streamed = matches!(call, ApiCall::Stream(..) | ApiCall::Fetch(..));
         let (has_sent_rows, has_failed_block, rows, bytes) = Default::default();
         let mut running = Self {
@@ -161,7 +166,8 @@ impl<'a> RunningCall<'a> {
     }
 
     fn authorize(&self, clearance: Clearance, name: &str) -> Result<(), SqlError> {
-        let (role, services) = (&self.caller.principal, &self.instance.services);
+        let role = &self.caller.principal;
+        let services = &self.instance.services;
         let authority =
             Authority { catalog: &self.caller.state.catalog, database: 0, role: role.oid };
         let audit = |event| {
@@ -172,6 +178,8 @@ impl<'a> RunningCall<'a> {
                 name,
             ))
         };
+
+        // Return if the role has the clearance. Otherwise find what it lacks, for the error.
         let needed = match clearance {
             Clearance::Any => return Ok(()),
             Clearance::Connect if !role.superuser && role.options.connection_limit == Some(0) => {
@@ -221,7 +229,8 @@ impl<'a> RunningCall<'a> {
 
     /// Runs statements in a transaction of their own, and repeats it after a conflict.
     async fn run_alone(&mut self, statements: &[ApiStatement], version: Option<u64>) -> Performed {
-        let (services, mut attempts) = (&self.instance.services, 0);
+        let services = &self.instance.services;
+        let mut attempts = 0;
         loop {
             let error = match self.attempt(statements, version).await {
                 Ok(results) => return Ok((results, String::new())),
@@ -248,7 +257,8 @@ impl<'a> RunningCall<'a> {
         statements: &[ApiStatement],
         version: Option<u64>,
     ) -> Result<Vec<ApiResult>, SqlError> {
-        let (services, dialogue) = (&self.instance.services, self.open().await?);
+        let services = &self.instance.services;
+        let dialogue = self.open().await?;
         let is_single = matches!(statements, [one] if one.parameter_sets.len() == 1);
         if version.is_none() && is_single {
             return self.run_all(&dialogue, statements).await;
@@ -266,7 +276,7 @@ impl<'a> RunningCall<'a> {
             .clients
             .borrow()
             .get(&dialogue.process.get())
-            .and_then(|it| it.activity.transaction());
+            .and_then(|client| client.activity.transaction());
         if let Some((open, version)) = open.zip(version) {
             open.txn.require_catalog(version);
         }
@@ -287,7 +297,8 @@ impl<'a> RunningCall<'a> {
 
     /// Returns the transaction that the options name.
     pub(super) fn transaction(&self) -> Result<Rc<ParkedSession>, SqlError> {
-        let (services, id) = (&self.instance.services, &self.options.transaction);
+        let services = &self.instance.services;
+        let id = &self.options.transaction;
         let session = self.server.parked.take(services, self.caller.principal.oid, id)?;
         if session.is_of_cursor { Err(unknown_id(services, id)) } else { Ok(session) }
     }

@@ -43,10 +43,10 @@ impl ParkedSessions {
         dialogue: Dialogue,
         is_of_cursor: bool,
     ) -> Rc<ParkedSession> {
-        let (machine, [high, low]) =
-            (services.config.node.machine_number(), [services.random(), services.random()]);
-        let (id, idle_since) =
-            (format!("n{machine}-{high:016x}{low:016x}"), Cell::new(services.clock.now().mono));
+        let machine = services.config.node.machine_number();
+        let [high, low] = [services.random(), services.random()];
+        let id = format!("n{machine}-{high:016x}{low:016x}");
+        let idle_since = Cell::new(services.clock.now().mono);
         let session = Rc::new(ParkedSession {
             id,
             dialogue,
@@ -98,9 +98,9 @@ impl ParkedSessions {
             services.clock.sleep(SWEEP_EVERY).await;
             let limit = services.server.borrow().api_idle_timeout;
             let now = services.clock.now().mono;
-            self.sessions
-                .borrow_mut()
-                .retain(|_, it| 1 < Rc::strong_count(it) || now.since(it.idle_since.get()) < limit);
+            self.sessions.borrow_mut().retain(|_, session| {
+                1 < Rc::strong_count(session) || now.since(session.idle_since.get()) < limit
+            });
         }
         self.is_swept.set(false);
     }

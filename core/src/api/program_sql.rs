@@ -25,6 +25,7 @@ pub fn with_catalog_names(query: &str) -> String {
     let mut qualified = String::new();
     let mut rest = query;
     while let Some(first) = rest.chars().next() {
+        // Split off the next token: a quoted text, an operator, a word or one other character.
         let is_operator = OPERATOR_CHARACTERS.contains(first);
         let length = match first {
             '\'' | '"' => rest[1..].find(first).map(|end| end + 2),
@@ -39,6 +40,7 @@ pub fn with_catalog_names(query: &str) -> String {
                 .contains(&token)
                 || (token == "CASE" && !rest.trim_start().starts_with("WHEN"));
         assert!(!hides_operator, "{token} finds its operator in the search path");
+        // Qualify operators, and unqualified names of functions, of types in casts and of `pg_` relations.
         let is_bare =
             first.is_ascii_lowercase() && !qualified.ends_with('.') && !rest.starts_with('.');
         if is_operator {

@@ -77,7 +77,8 @@ impl ApiServer {
         if limit::CONNECTIONS_MAX <= self.calls.borrow().len() {
             return refuse(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many calls already");
         }
-        let (server, control) = (Rc::clone(self), Rc::new(CallControl::default()));
+        let server = Rc::clone(self);
+        let control = Rc::new(CallControl::default());
         self.calls.borrow_mut().insert(token, Rc::clone(&control));
         instance.services.clock.clone().spawn_detached(async move {
             let answer = RunningCall::perform(&server, &instance, token, &control, request).await;

@@ -139,7 +139,9 @@ impl RunningCall<'_> {
     /// Takes the replies up to ReadyForQuery. A cancelled statement that succeeds anyway is a success, because it may have committed.
     pub(super) async fn collect(&mut self, dialogue: &Dialogue) -> Result<ResultPart, SqlError> {
         dialogue.handle.trace(self.options.trace_parent);
-        let (mut result, mut has_more, mut failure) = (ApiResult::default(), false, None);
+        let mut result = ApiResult::default();
+        let mut has_more = false;
+        let mut failure = None;
         let mut is_loading = false;
         loop {
             let reply = self.next_reply(dialogue).await.unwrap_or_else(|| {
@@ -197,8 +199,9 @@ impl RunningCall<'_> {
     fn limit(&mut self, result: &mut ApiResult) {
         let part_bytes = if self.is_bulk { BULK_PART_BYTES } else { PART_BYTES };
         if self.is_streamed && part_bytes <= self.bytes {
-            let (columns, rows, notices) =
-                (result.columns.clone(), take(&mut result.rows), take(&mut result.notices));
+            let columns = result.columns.clone();
+            let rows = take(&mut result.rows);
+            let notices = take(&mut result.notices);
             self.emit(ApiEvent::Part(ApiResult { columns, rows, tag: String::new(), notices }));
             (self.bytes, self.has_sent_rows) = (0, true);
         } else if RESULT_BYTES_MAX < self.bytes {
@@ -212,7 +215,8 @@ impl RunningCall<'_> {
 
     /// Accounts for the results so far. Stops the call if its role has too many.
     fn reserve(&mut self) {
-        let (role, more) = (self.caller.principal.oid, self.bytes - self.reserved_bytes);
+        let role = self.caller.principal.oid;
+        let more = self.bytes - self.reserved_bytes;
         if self.server.results.borrow_mut().take(role, more) {
             self.reserved_bytes = self.bytes;
         } else {
@@ -230,12 +234,15 @@ impl RunningCall<'_> {
 
     /// Waits for a reply, and for a slow caller. Returns `None` if the session has ended.
     async fn next_reply(&mut self, dialogue: &Dialogue) -> Option<ClientReply> {
-        let (services, control) = (&self.instance.services, self.control);
+        let services = &self.instance.services;
+        let control = self.control;
         let is_blocked = || UNCONFIRMED_MAX <= control.unconfirmed.get();
         loop {
-            let (now, is_stopped, was_blocked) =
-                (services.clock.now().mono, self.check_stop().is_err(), is_blocked());
+            let now = services.clock.now().mono;
+            let is_stopped = self.check_stop().is_err();
+            let was_blocked = is_blocked();
             let is_up_to_caller = was_blocked || control.is_starved();
+            // Find when to act without a reply: to repeat a cancellation, to end an idle call, or to report progress.
             let due = match (self.is_streamed, is_up_to_caller) {
                 _ if is_stopped => now + CANCEL_EVERY,
                 (true, true) => self.emitted + services.server.borrow().api_idle_timeout,
@@ -254,6 +261,7 @@ impl RunningCall<'_> {
                 }
                 continue;
             }
+            // Wait for a reply, or for a change of the state. No reply is taken while the caller is behind with reading.
             let next = poll_fn(|task| {
                 control.waker.register(task.waker());
                 match (control.stop.borrow().is_some(), is_blocked()) {

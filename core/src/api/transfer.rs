@@ -117,6 +117,8 @@ impl RunningCall<'_> {
         ]);
         let columns = self.collect(dialogue).await?.0.columns;
         let parameters = query.parameter_sets.first().cloned().unwrap_or_default();
+
+        // The format CSV uses COPY, which has no parameters.
         if columns.is_empty() {
             let message = "an export needs a statement that returns columns";
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
@@ -128,6 +130,8 @@ impl RunningCall<'_> {
                 .copy(dialogue, format!("COPY ({sql}\n) TO STDOUT (FORMAT csv, HEADER)"))
                 .await;
         }
+
+        // Other formats stream the rows of a portal.
         self.check_stop()?;
         self.is_streamed = true;
         dialogue.send([ClientRequest::Bind {
@@ -135,7 +139,10 @@ impl RunningCall<'_> {
             statement: String::new(),
             parameter_formats: Vec::new(),
             parameters,
-            result_formats: columns.iter().map(|it| i16::from(is_exported_binary(it))).collect(),
+            result_formats: columns
+                .iter()
+                .map(|column| i16::from(is_exported_binary(column)))
+                .collect(),
         }]);
         Ok(self.run_portal(dialogue, "", 0).await?.0)
     }
@@ -154,11 +161,13 @@ impl RunningCall<'_> {
         dialogue: &Dialogue,
         columns: Option<Vec<FieldDescription>>,
     ) {
-        let (control, pieces) = (self.control, if columns.is_some() { PIECES_AHEAD } else { 1 });
+        let control = self.control;
+        let pieces = if columns.is_some() { PIECES_AHEAD } else { 1 };
         if columns.is_some() {
             control.intake.replace(Some(Intake { session: dialogue.handle.clone(), wanted: 0 }));
         }
-        let is_open = control.intake.borrow_mut().as_mut().map(|it| it.wanted += pieces).is_some();
+        let is_open =
+            control.intake.borrow_mut().as_mut().map(|intake| intake.wanted += pieces).is_some();
         if is_open {
             self.emit(ApiEvent::Wanted(pieces, columns.unwrap_or_default()));
         }

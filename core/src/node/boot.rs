@@ -96,6 +96,7 @@ pub(super) fn boot(
     image: DiskImage,
     seed: Seed,
 ) -> Result<LogWriter, HaltReason> {
+    // Recover the log, and check that the data directory belongs to this node.
     let fresh_log_id = Rng::stream(seed.0, "log").next_u64();
     let Recovered { groups, node_meta, verdict, resume } =
         recover(&image.segments, &image.vote_files, fresh_log_id);
@@ -106,6 +107,8 @@ pub(super) fn boot(
         HaltReason::DataDirectory(format!("cannot read the node record: {error}"))
     })?;
     check_identity(shared, &identity, &groups).map_err(HaltReason::DataDirectory)?;
+
+    // Set up the identity, the log writer and the members in memory.
     shared.id.set(identity.node.unwrap_or(shared.me()));
     shared.incarnation.set(Incarnation(identity.incarnation.0 + 1));
     let config = LogConfig { segment_bytes: shared.config.segment_bytes, ..LogConfig::default() };
@@ -114,16 +117,21 @@ pub(super) fn boot(
         Membership::new(shared.me(), &shared.config, &identity, shared.step.now().mono);
     membership.directory = log.id();
     *shared.membership.borrow_mut() = membership;
+
+    // An offline node only keeps the contents of its directory, and starts no shard.
     if shared.config.is_offline {
         shared.offline.replace(Some(Rc::new(Directory { groups, stores })));
         return Ok(log);
     }
+
+    // Check the address and the age of the disk. Then complete interrupted removals and drop unfinished stores.
     check_peer_address(shared, &identity).map_err(HaltReason::DataDirectory)?;
     let start_id = Rng::stream(seed.0, "start").next_u64();
     let history = old_disk::begin(shared, &identity, start_id, log.durable(), &verdict)?;
     let groups = replicas::without_removed(shared, groups, &stores);
     replicas::drop_unfinished(shared, &identity, &groups, &stores);
 
+    // Write the new incarnation. The node starts only when that record is durable.
     let mut records = vec![history];
     if identity.node.is_none() {
         records.push(meta(identity::KEY_NODE, &shared.me()));
@@ -278,7 +286,9 @@ pub(super) fn log_end_of_recovery(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     if host.group.is_trusted() {
         return;
     }
-    let (group, weak, shard) = (host.group.clone(), Rc::downgrade(shared), host.shard);
+    let group = host.group.clone();
+    let weak = Rc::downgrade(shared);
+    let shard = host.shard;
     shared.step.spawn_detached(async move {
         group.made_whole().await;
         if let Some(shared) = weak.upgrade() {

@@ -58,7 +58,8 @@ pub(super) async fn check_join(shared: &Shared) {
 /// Handles a frame of another cluster than this node's. Halts a node that was started with the wrong data directory,
 /// or that is about to create a second cluster or a second member at the address of a member.
 pub(super) fn handle_stranger(shared: &Shared, frame: &PeerFrame) {
-    let (PeerFrame { from, to, cluster, .. }, membership) = (frame, shared.membership.borrow());
+    let PeerFrame { from, to, cluster, .. } = frame;
+    let membership = shared.membership.borrow();
     if membership.cluster.is_none() {
         if *to != NodeId::default() && membership.accepting.is_none() {
             let number = to.machine_number();
@@ -75,7 +76,8 @@ pub(super) fn handle_stranger(shared: &Shared, frame: &PeerFrame) {
         .filter(|_| *to == NodeId::default())
         .map(|bytes| PeerMessage::decode(bytes));
     let Some(Ok(PeerMessage::Hello(hello))) = hello else { return };
-    let (ours, has_asked) = (membership.cluster_id(), !membership.unknown_addresses().is_empty());
+    let ours = membership.cluster_id();
+    let has_asked = !membership.unknown_addresses().is_empty();
     let answer = PeerMessage::Hello(membership.hello(false, false));
     drop(membership);
     if hello.answer_wanted {
@@ -137,6 +139,8 @@ pub(super) fn handle_found(shared: &Rc<Shared>, from: NodeId, record: ClusterRec
 /// groups. Runs after each restart of the founder and does nothing if the groups exist.
 pub(super) async fn finish(shared: &Rc<Shared>) {
     let Some(record) = shared.membership.borrow().cluster.clone() else { return };
+
+    // Find the groups that have neither a log nor a vote.
     let fresh: Vec<_> = shared
         .all_hosts()
         .into_iter()
@@ -148,6 +152,8 @@ pub(super) async fn finish(shared: &Rc<Shared>) {
     if fresh.is_empty() {
         return;
     }
+
+    // Send the record until every other member has confirmed it.
     loop {
         let missing: Vec<NodeId> = {
             let membership = shared.membership.borrow();
@@ -162,6 +168,8 @@ pub(super) async fn finish(shared: &Rc<Shared>) {
         }
         shared.step.sleep(RETRY).await;
     }
+
+    // Initialise the groups.
     let members = record.raft_members();
     for host in fresh {
         if let Err(error) = host.group.initialize(members.clone()).await {
@@ -177,9 +185,13 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     let Some(record) = shared.membership.borrow().cluster.clone() else { return };
     let Some(txns) = shared.txns.borrow().clone() else { return };
     let source = txns;
+
+    // Create the SQL server. It accepts no sessions yet.
     topology::activate(shared).await;
     let instance = publish::start_sql(shared, Rc::clone(&source), &record);
     *shared.instance.borrow_mut() = Some(Rc::clone(&instance));
+
+    // Create or upgrade the catalog, and retry until that succeeds. A repeated reason is logged only once.
     let mut logged = None;
     loop {
         // The stored topology may name voters that are gone. The node would then count itself as a minority.
@@ -206,6 +218,8 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
             }
         }
     }
+
+    // Start the background tasks, and accept sessions.
     shared.step.spawn_detached(instance.background_task());
     shared.step.spawn_detached(Rc::clone(&instance).resume_index_jobs());
     shared.step.spawn_detached(drop_abandoned_schemas(Rc::clone(shared), Rc::clone(&instance)));
@@ -218,7 +232,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
 async fn drop_abandoned_schemas(shared: Rc<Shared>, instance: Rc<Instance>) {
     let mut backoff = knob::dropped_every_min();
     loop {
-        let mut others = Vec::from_iter(shared.topology().members().map(|own| own.0));
+        let mut others = Vec::from_iter(shared.topology().members().map(|member| member.0));
         others.retain(|node| *node != shared.me());
         if instance.drop_abandoned_schemas(&others).await {
             shared.step.sleep(backoff).await;
@@ -258,7 +272,8 @@ mod tests {
 
     #[test]
     fn a_repeated_cluster_record_opens_the_shards_once() {
-        let (founder, me) = (NodeId::machine(1), NodeId::machine(2));
+        let founder = NodeId::machine(1);
+        let me = NodeId::machine(2);
         let mut node = Node::new(me, CoreConfig::default(), Seed(1), Now::default());
         let mut tickets = Vec::new();
         handle(&mut node, Input::Booted(DiskImage::default()), &mut tickets);

@@ -33,7 +33,8 @@ impl<T> Questions<T> {
             shared.send(*node, &question(id));
             receivers.push(receiver);
         }
-        let (until, mut answers) = (shared.step.now().mono + knob::broadcast_wait(), Vec::new());
+        let until = shared.step.now().mono + knob::broadcast_wait();
+        let mut answers = Vec::new();
         for receiver in receivers {
             answers.extend(shared.step.timeout_at(until, receiver).await.ok().and_then(Result::ok));
         }

@@ -15,7 +15,8 @@ use shardforge_kv::raft::LogBudget;
 fn fair_shares(total: usize, needs: &[usize]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..needs.len()).collect();
     order.sort_by_key(|at| needs[*at]);
-    let (mut shares, mut left) = (vec![0; needs.len()], total);
+    let mut shares = vec![0; needs.len()];
+    let mut left = total;
     for (served, at) in order.into_iter().enumerate() {
         shares[at] = needs[at].min(left / (needs.len() - served));
         left -= shares[at];
@@ -77,7 +78,8 @@ fn flush(shared: &Shared, mut hosts: Vec<Rc<ShardHost>>, is_due: bool) {
         hosts.sort_by_cached_key(|host| Reverse(host.unflushed_bytes()));
     }
     for host in hosts {
-        let (entries, bytes) = (host.unflushed_entries(), host.unflushed_bytes());
+        let entries = host.unflushed_entries();
+        let bytes = host.unflushed_bytes();
         let is_long = bytes_max < bytes
             || knob::budget_full_logs_max() * bytes_max < all_bytes
             || shared.tuning.borrow().log_flush_entries < entries;

@@ -39,6 +39,8 @@ pub(super) fn send(shared: &Shared, to: NodeId) {
 pub(super) fn examine(shared: &Shared) -> Vec<(Problem, String)> {
     let watch = &shared.recovery.clocks;
     let now = shared.step.now();
+
+    // Measure the clock of this node and the timestamps against the clock of the majority.
     let majority = watch.peers.majority(now);
     let confirmed_ms = majority.confirmed_ms();
     let clock_offset_ms =
@@ -49,6 +51,8 @@ pub(super) fn examine(shared: &Shared) -> Vec<(Problem, String)> {
     if watch.published.replace([clock_s, timestamps_s]) != [clock_s, timestamps_s] {
         shared.outbox.push(Effect::Count(Counted::ClockOffsets(clock_s, timestamps_s)));
     }
+
+    // A deviation of the clock is a problem only if it lasts for several ticks.
     let mut problems = Vec::new();
     let differs =
         majority == MajorityClock::Disputed || AGREEMENT_MS < clock_offset_ms.unsigned_abs();

@@ -30,7 +30,8 @@ pub(super) async fn search(shared: &Shared) {
 
 /// Handles a frame that arrives during [`search`].
 pub(super) fn receive(shared: &Shared, frame: &PeerFrame) {
-    let (me, cluster) = (shared.me(), shared.membership.borrow().cluster_id());
+    let me = shared.me();
+    let cluster = shared.membership.borrow().cluster_id();
     let first = frame.messages.first().filter(|_| frame.from == me && frame.cluster == cluster);
     // The former address may be another name of this process.
     if let Some(Ok(PeerMessage::Hello(hello))) = first.map(|bytes| PeerMessage::decode(bytes))

@@ -59,6 +59,8 @@ impl MissingPlaces {
     /// Those of the reads. The next call continues.
     pub(super) async fn check(&self, shared: &Shared, expired: Timestamp) -> Result<(), TxnError> {
         let now = shared.step.now().mono;
+
+        // Check more often when disk space is short.
         let every = if shared.recovery.needs_space.get() {
             knob::dropped_every_min()
         } else {
@@ -68,18 +70,24 @@ impl MissingPlaces {
             return Ok(());
         }
         self.last.set(now);
+
+        // Collect the tables, indexes and fences in the data shards that this node leads.
         let mut places = Places::new();
         for host in shared.all_hosts() {
             if host.shard != SYSTEM_SHARD && host.replica.is_serving() {
                 // If the store does not answer, the next comparison includes the shard.
                 let mut found = places_of(&host).await.unwrap_or_default();
                 let fences = host.replica.machine().fences(|_, _| true);
-                found.extend(fences.iter().map(|own| (host.shard, own.0, None)));
+                found.extend(fences.iter().map(|fence| (host.shard, fence.0, None)));
                 places.extend(found.into_iter().map(|place| (place, Rc::clone(&host))));
             }
         }
+
+        // Compare them with the catalog.
         self.standings.borrow_mut().retain(|place, _| places.contains_key(place));
         self.compare(shared, &places, false).await?;
+
+        // Remove those that are not in the catalog, and that no transaction can still use.
         places.retain(|place, _| {
             matches!(self.standings.borrow().get(place), Some(Standing::Unseen(at) | Standing::Dropped(at)) if *at <= expired)
         });
@@ -154,7 +162,7 @@ impl MissingPlaces {
 fn exists(catalog: &Catalog, place: Place) -> bool {
     let (_, table, index) = place;
     catalog.table_of_rows(table).is_some_and(|table| {
-        index.is_none_or(|index| table.stored_indexes().any(|own| own == index))
+        index.is_none_or(|index| table.stored_indexes().any(|stored_index| stored_index == index))
     })
 }
 
@@ -170,11 +178,12 @@ async fn places_of(host: &ShardHost) -> Result<Vec<Place>, StorageError> {
             let Some((key, _)) = pairs.first() else { break };
             let Some((table, rest)) = key.split_first_chunk::<4>() else { break };
             let Some(index) = rest.first_chunk::<4>() else { break };
-            let (table, index) = (u32::from_be_bytes(*table), u32::from_be_bytes(*index));
+            let table = u32::from_be_bytes(*table);
+            let index = u32::from_be_bytes(*index);
             if LARGE_OBJECT_TABLES
                 .iter()
                 .chain([&MARKERS, &COMMITS, &CHUNKS])
-                .all(|own| own.table.0 != table)
+                .all(|index_ref| index_ref.table.0 != table)
             {
                 places.push((host.shard, TableId(table), Some(IndexId(index))));
             }

@@ -31,7 +31,8 @@ impl Publisher {
             return;
         }
         self.busy.set(true);
-        let (busy, publishing) = (Rc::clone(&self.busy), Rc::clone(shared));
+        let busy = Rc::clone(&self.busy);
+        let publishing = Rc::clone(shared);
         shared.step.spawn_detached(async move {
             publish_all(&publishing, abandoned).await;
             busy.set(false);
@@ -45,7 +46,7 @@ async fn publish_all(shared: &Shared, abandoned: Vec<(Rc<ShardHost>, (TableId, u
     // A new leader reports the fences of all schema changes so far. One read of the catalog settles nearly all of them.
     let Ok(catalog) = services.catalog.refresh(&services.source).await else { return };
     for (host, (table, version)) in abandoned {
-        if catalog.table_of_rows(table).is_none_or(|own| version <= own.version) {
+        if catalog.table_of_rows(table).is_none_or(|descriptor| version <= descriptor.version) {
             host.replica.fence_published(table, version);
             continue;
         }

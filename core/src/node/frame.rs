@@ -36,7 +36,9 @@ pub(super) fn split(messages: Vec<Bytes>) -> Vec<Vec<Bytes>> {
     if is_within_bounds(&messages) {
         return vec![messages];
     }
-    let (mut frames, mut frame, mut bytes) = (Vec::new(), Vec::new(), HEADER_BYTES);
+    let mut frames = Vec::new();
+    let mut frame = Vec::new();
+    let mut bytes = HEADER_BYTES;
     for message in messages {
         let more = message_bytes(&message);
         let full = MESSAGES_MAX <= frame.len() || limit::PEER_FRAME_BYTES_MAX < bytes + more;

@@ -30,7 +30,8 @@ impl Collector {
     /// stores.
     pub(super) fn check(&self, shared: &Rc<Shared>) {
         if !self.reporting.replace(true) {
-            let (reporting, missing) = (Rc::clone(&self.reporting), Rc::clone(&self.missing));
+            let reporting = Rc::clone(&self.reporting);
+            let missing = Rc::clone(&self.missing);
             let reporter = Rc::clone(shared);
             shared.step.spawn_detached(async move {
                 // After a failure, the next heartbeat leads to another attempt.
@@ -46,7 +47,8 @@ impl Collector {
                 // One at a time, because each reads and writes a whole store.
                 if !self.trimming.replace(true) {
                     host.collecting.set(true);
-                    let (trimming, trimmer) = (Rc::clone(&self.trimming), Rc::clone(shared));
+                    let trimming = Rc::clone(&self.trimming);
+                    let trimmer = Rc::clone(shared);
                     shared.step.spawn_detached(async move {
                         trim(&trimmer, &host, hashes).await;
                         host.collecting.set(false);
@@ -79,7 +81,8 @@ fn next_task(host: &ShardHost) -> Option<Collection> {
 async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
     // RocksDB skips a deleted range in its files at once, but key by key in the same memtable.
     host.flush().await;
-    let (mut next, mut store_bytes) = (Some(first), None);
+    let mut next = Some(first);
+    let mut store_bytes = None;
     while let Some(task) = next {
         if let Some(Collected { kept, kept_bytes, .. }) = remove(&shared, &host, task.clone()).await
         {
@@ -122,7 +125,8 @@ pub(super) async fn clean_all(
     host: &ShardHost,
     hashes: HashRange,
 ) -> Option<BTreeMap<u16, u64>> {
-    let (threshold, mut sizes) = (host.machine.machine.threshold(), BTreeMap::new());
+    let threshold = host.machine.machine.threshold();
+    let mut sizes = BTreeMap::new();
     for family in [Family::Data, Family::Index] {
         let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
         let task = Collection { family, span, threshold, hashes: Some(hashes) };
@@ -138,7 +142,8 @@ fn add(sizes: &mut BTreeMap<u16, u64>, more: BTreeMap<u16, u64>) {
 
 /// Removes old versions. Returns what remains, or `None` if the store could not be cleaned.
 async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Option<Collected> {
-    let (store, mut all) = (host.shard, Collected::default());
+    let store = host.shard;
+    let mut all = Collected::default();
     loop {
         // A snapshot that is being installed may contain a tombstone and not yet the versions that it hides.
         if host.group.is_installing()

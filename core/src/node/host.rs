@@ -74,6 +74,8 @@ pub(super) async fn open(
     store.condition.has_garbage.set(true);
     let has_peers = has_peers(shared, &recovered);
     store.condition.has_intact_peer.set(has_peers);
+
+    // Load the store. A damaged one is detached if another replica can rebuild it.
     let pairs = match load(shared, &store, &recovered).await {
         Ok(pairs) => pairs,
         Err(StorageError::Damaged { what, .. }) if has_peers => {
@@ -97,10 +99,13 @@ pub(super) async fn open(
     } else {
         machine.applied()
     }));
-    let (scrubber, replacing) = (Scrubber::new(shared), Rc::new(Mutex::new(())));
+    let scrubber = Scrubber::new(shared);
+    let replacing = Rc::new(Mutex::new(()));
     let pace = Rc::clone(&shared.snapshot_pace);
     let machine =
         Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed });
+
+    // Open the Raft group. After a start from an old disk, its log may lack acknowledged entries.
     let group = open_group(shared, &machine, recovered, newborn).map_err(damaged)?;
     if shared.disk_watch.borrow().is_recovering() && (newborn.is_some() || !group.is_trusted()) {
         group.distrust(shared.incarnation.get());
@@ -108,6 +113,8 @@ pub(super) async fn open(
     let Some(txns) = shared.txns.borrow().clone() else {
         return Err(damaged("opened before the node has a cluster".to_owned()));
     };
+
+    // Create the replica, and add it to the node.
     let replica =
         Replica::new(replica_ports(shared, &machine, &group, &txns), replica_config(shared));
     let host = ShardHost::new(group, replica, machine);
@@ -175,7 +182,8 @@ async fn load(
 ) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
     let damaged = |what: String| StorageError::Damaged { store: store.shard, what };
     let loaded = async {
-        let (held, pairs) = (store.open().await?, store.meta().await?);
+        let held = store.open().await?;
+        let pairs = store.meta().await?;
         let applied =
             Machine::applied_of(&pairs).map_err(|error| damaged(error.to_string()))?.position;
         if !log.goes_on_after(applied.map(|last| last.index)) || held && applied.is_none() {
@@ -259,7 +267,8 @@ fn watch_backlog(host: &Rc<ShardHost>) {
 /// Starts a task that reports each change of the leader or the term to the replica and to callers.
 fn watch_leader(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     let mut watch = host.group.watch_leader();
-    let (weak, shared) = (Rc::downgrade(host), Rc::clone(shared));
+    let weak = Rc::downgrade(host);
+    let shared = Rc::clone(shared);
     let step = shared.step.clone();
     step.spawn_detached(async move {
         loop {
@@ -274,7 +283,8 @@ fn watch_leader(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
                 }
             }
             if let (true, Some(leader)) = (state.serving, state.leader) {
-                let (shard, term) = (host.shard, state.term);
+                let shard = host.shard;
+                let term = state.term;
                 shardforge_kv::mark!(LeaderElected, shard);
                 shared.log(LogLevel::Info, format!("{shard} is led by {leader} in term {term}"));
             }

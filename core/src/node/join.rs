@@ -90,12 +90,15 @@ fn admit(
     machine: u32,
     Applicant { record, version_max }: &Applicant,
 ) -> Result<NodeId, SqlError> {
+    // A repeated request from the same data directory gets the same id.
     let is_same = |(id, known): &(&NodeId, &NodeRecord)| {
         (id.machine_number(), known.directory) == (machine, record.directory)
     };
     if let Some((id, _)) = topology.nodes.iter().find(is_same) {
         return Ok(*id);
     }
+
+    // Check the version and the record of the applicant, and the size of the cluster.
     if *version_max < topology.version {
         let version = topology.version;
         let why =
@@ -113,11 +116,15 @@ fn admit(
         let why = format!("a cluster has at most {NODES_MAX} nodes, and {RECORDS_MAX} in its life");
         return Err(refused(why));
     }
+
+    // A number that was used before gets the successor of its last id.
     let id = match topology.named(machine) {
         Some(last) => last.successor(),
         None => Some(NodeId::machine(machine)),
     };
     let id = id.ok_or_else(|| refused(format!("the number {machine} was used too often")))?;
+
+    // The replaced members begin to leave. An applicant without a zone takes over theirs.
     let mut record = NodeRecord { state: NodeState::Joining, ..record.clone() };
     for node in replaced {
         if record.zone.is_empty() {
@@ -168,7 +175,8 @@ pub(super) fn handle_answer(
     directory: u64,
     answer: Result<Box<Admission>, String>,
 ) {
-    let (now, mut membership) = (shared.step.now().mono, shared.membership.borrow_mut());
+    let now = shared.step.now().mono;
+    let mut membership = shared.membership.borrow_mut();
     let has_cluster = membership.cluster.is_some() || membership.accepting.is_some();
     if has_cluster || directory != membership.directory {
         return;

@@ -42,8 +42,8 @@ pub(super) fn learn(shared: &Shared, from: NodeId, report: &HealthReport) {
         let Some(term) = replica.led_term else { continue };
         let mut terms = shared.leaders.terms.borrow_mut();
         let known = terms.entry(*shard).or_default();
-        let own = shared.host(*shard).map_or(0, |host| host.group.term());
-        if own < term && *known <= term {
+        let local_term = shared.host(*shard).map_or(0, |host| host.group.term());
+        if local_term < term && *known <= term {
             *known = term;
             shared.calls.leader_changed(*shard, from);
             source.router().cache().set_leader(*shard, from);
@@ -66,7 +66,8 @@ pub(super) async fn hand_over(shared: &Shared, host: &ShardHost, to: NodeId) {
 /// Measures the load, and gives shards to the node that should lead them.
 pub(super) fn check(shared: &Rc<Shared>) {
     let Some(source) = shared.txns.borrow().clone() else { return };
-    let (now, leaders) = (shared.step.now().mono, &shared.leaders);
+    let now = shared.step.now().mono;
+    let leaders = &shared.leaders;
     let (began, before) = leaders.window.get();
     if knob::leader_rate_window() <= now.since(began) {
         let ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
@@ -106,7 +107,8 @@ fn home(shared: &Shared, system: &ShardHost) -> Option<NodeId> {
 
 /// Whether a node is a healthy voter of a settled shard.
 fn can_lead(shared: &Shared, host: &ShardHost, node: NodeId) -> bool {
-    let (topology, health) = (shared.topology(), shared.recovery.health.borrow());
+    let topology = shared.topology();
+    let health = shared.recovery.health.borrow();
     let record = topology.shards.get(&host.shard).filter(|record| record.moving.is_none());
     record.is_some_and(|record| record.settled.voters.contains(&node))
         && host.group.members().membership.voter_ids().contains(&node)

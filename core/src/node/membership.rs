@@ -92,6 +92,8 @@ impl Membership {
             sql_addr: config.sql_addr.clone(),
             insecure: config.insecure,
         };
+
+        // Begin with the stored members.
         let mut peers = BTreeMap::new();
         for (id, member) in &identity.peers {
             if *id != me {
@@ -99,8 +101,10 @@ impl Membership {
                 peers.insert(*id, peer);
             }
         }
+
+        // Detect whether the address of this node has changed since it was stored.
         let former_address =
-            identity.peers.get(&me).map(|own| own.peer_addr.clone()).filter(|former| {
+            identity.peers.get(&me).map(|member| member.peer_addr.clone()).filter(|former| {
                 !peers.is_empty() && !former.is_empty() && *former != my_member.peer_addr
             });
         Self {
@@ -213,7 +217,8 @@ impl Membership {
 
     /// Returns the log record with the members' addresses if they have changed. Those that do not fit are left out.
     pub(super) fn changed_peers(&mut self) -> Option<LogRecord> {
-        let (mut members, mut bytes) = (self.members(), 0);
+        let mut members = self.members();
+        let mut bytes = 0;
         members.retain(|_, member| {
             bytes += member.peer_addr.len() + member.sql_addr.len() + MEMBER_BYTES;
             bytes <= PEERS_BYTES_MAX
@@ -235,7 +240,7 @@ impl Membership {
 
     /// Whether this node belongs to the cluster with this id, or is storing its record.
     pub(super) fn has_cluster(&self, id: ClusterId) -> bool {
-        self.cluster.as_ref().map(|own| own.id).or(self.accepting) == Some(id)
+        self.cluster.as_ref().map(|cluster| cluster.id).or(self.accepting) == Some(id)
     }
 
     /// Creates the record of a new cluster.
@@ -252,6 +257,8 @@ impl Membership {
         let refuse = |message: String| {
             Some(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
         };
+
+        // No node may belong to a cluster already, or share its id with another node.
         if let Some(cluster) = &self.cluster {
             return Err(refuse(format!("the cluster is already initialised as {}", cluster.id)));
         }
@@ -268,6 +275,8 @@ impl Membership {
                 return Err(refuse(message));
             }
         }
+
+        // All nodes must have answered.
         if !self.unknown_addresses().is_empty() || self.peers.values().any(|p| p.hello.is_none()) {
             return Err(None);
         }
@@ -277,6 +286,8 @@ impl Membership {
         let mut voters: Vec<NodeId> =
             [self.me].into_iter().chain(others).take(config.replication_factor.max(1)).collect();
         voters.sort_unstable();
+
+        // The cluster begins with the newest version that all nodes support.
         let versions = self.peers.values().flat_map(|peer| &peer.hello);
         Ok(ClusterRecord {
             id,

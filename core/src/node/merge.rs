@@ -76,7 +76,8 @@ pub(super) fn check(shared: &Rc<Shared>) {
 
 /// Returns the running merge, and those that have retired or frozen a replica of this node.
 fn open_merges(shared: &Shared) -> Vec<Merge> {
-    let (topology, hosts) = (shared.topology(), shared.hosts.borrow());
+    let topology = shared.topology();
+    let hosts = shared.hosts.borrow();
     let frozen = hosts.values().filter_map(|host| Some(host.machine.machine.frozen()?.merge));
     let has_parent = |merge: &Merge| merge.ids().iter().any(|id| hosts.contains_key(id));
     let decided = topology.merges.decided.iter().copied().filter(has_parent);
@@ -105,12 +106,12 @@ fn machines(parents: &Parents) -> [&Machine; 2] {
 
 async fn advance(shared: &Rc<Shared>, merge: Merge, waiting: &mut Option<Waiting>) {
     let topology = shared.topology();
-    let own = || merge.ids().into_iter().filter_map(|id| shared.host(id));
+    let local_parents = || merge.ids().into_iter().filter_map(|id| shared.host(id));
     if topology.merges.proposed == Some(merge) {
         let now = shared.step.now().mono;
         waiting.take_if(|waiting| waiting.merge != merge);
         let waiting = waiting.get_or_insert(Waiting { merge, since: now, frozen_since: None });
-        if own().any(|host| freeze_of(&host, merge).is_some()) {
+        if local_parents().any(|host| freeze_of(&host, merge).is_some()) {
             waiting.frozen_since.get_or_insert(now);
         }
         if let Some(outcome) = prepare(shared, &topology, waiting) {
@@ -121,10 +122,10 @@ async fn advance(shared: &Rc<Shared>, merge: Merge, waiting: &mut Option<Waiting
         if topology.running_merge() == Some(merge) {
             complete(shared, merge).await;
         } else {
-            own().for_each(|host| replicas::discard_retired(shared, host));
+            local_parents().for_each(|host| replicas::discard_retired(shared, host));
         }
     } else if topology.merges.is_cancelled(merge) {
-        for host in own().filter(|host| freeze_of(host, merge).is_some()) {
+        for host in local_parents().filter(|host| freeze_of(host, merge).is_some()) {
             // The next round tries again.
             let _ = shared.step.timeout(knob::merge_retry_after(), host.replica.thaw(merge)).await;
         }
@@ -137,7 +138,8 @@ fn prepare(
     topology: &Topology,
     waiting: &Waiting,
 ) -> Option<Result<(), &'static str>> {
-    let (merge, now) = (waiting.merge, shared.step.now().mono);
+    let merge = waiting.merge;
+    let now = shared.step.now().mono;
     let mut patience = knob::merge_preparation_max() + knob::merge_freeze_max();
     let is_settled = |id| topology.shards.get(&id).is_some_and(|record| record.moving.is_none());
     let obstacle = match parents(shared, merge) {
@@ -200,7 +202,8 @@ fn freeze(shared: &Shared, parents: &Parents, merge: Merge) -> Readiness {
             && !parent.store.condition.is_damaged()
     };
     for parent in parents.iter().filter(|_| parents.iter().all(is_ready)) {
-        let (replica, me) = (Rc::clone(&parent.replica), shared.me());
+        let replica = Rc::clone(&parent.replica);
+        let me = shared.me();
         // The next round tries again.
         shared.step.spawn_detached(async move { drop(replica.freeze(merge, me).await) });
     }
@@ -221,7 +224,8 @@ async fn conclude(shared: &Rc<Shared>, merge: Merge, outcome: Result<(), &str>) 
     if topology::edit(shared, change).await.is_err() {
         return shared.step.sleep(knob::merge_retry_after()).await;
     }
-    let (topology, [low, high]) = (shared.topology(), merge.ids());
+    let topology = shared.topology();
+    let [low, high] = merge.ids();
     if let Err(obstacle) = outcome
         && topology.merges.is_cancelled(merge)
     {
@@ -233,6 +237,8 @@ async fn conclude(shared: &Rc<Shared>, merge: Merge, outcome: Result<(), &str>) 
 
 async fn create_child(shared: &Rc<Shared>, merge: Merge) {
     let child = merge.child;
+
+    // The child needs usable local replicas of both parents.
     let is_missing = shared.host(child).is_none() && !shared.replicas.is_removed(child);
     let is_usable = |parents: &Parents| {
         parents.iter().all(|parent| parent.store.condition.generation().is_some())
@@ -241,6 +247,8 @@ async fn create_child(shared: &Rc<Shared>, merge: Merge) {
     else {
         return;
     };
+
+    // Keep the stores of the parents from being replaced. Then check again, because the locks may have waited.
     let turns =
         (parents[0].machine.replacing.lock().await, parents[1].machine.replacing.lock().await);
     let Some(freezes) = freezes(&parents, merge) else { return };
@@ -250,6 +258,8 @@ async fn create_child(shared: &Rc<Shared>, merge: Merge) {
     if !is_wanted || !is_usable(&parents) || !shared.replicas.begin(child) {
         return;
     }
+
+    // Copy the rows of the parents, and open the child. After a failure, drop its store and wait before a retry.
     let filled = fill_store(shared, &parents, &freezes).await;
     drop(turns);
     if let Err(error) = filled {
@@ -259,6 +269,7 @@ async fn create_child(shared: &Rc<Shared>, merge: Merge) {
         shared.step.sleep(knob::merge_retry_after()).await;
     } else if let Some((host, term)) = new_shards::open(shared, child, members).await {
         host.replica.succeed(parents.each_ref().map(|parent| &*parent.replica), term);
+        // The leader of the first parent starts the election of the child.
         if parents[0].group.leads().is_some() {
             host.group.campaign();
         }
@@ -301,12 +312,13 @@ async fn copy_versions(
     let mut next = Some(Key::MIN);
     while let Some(start) = next {
         let span = Span { start, end: Key::from(vec![0xff; 8]) };
-        let (rows_max, bytes_max) = (knob::scan_rows_max(), knob::scan_bytes_max());
+        let rows_max = knob::scan_rows_max();
+        let bytes_max = knob::scan_bytes_max();
         let reply = from.read(ReadRequest::Scan { family, span, rows_max, bytes_max }).await?;
         let ReadReply::Pairs { pairs, resume } = reply else { return Err(StorageError::Missing) };
-        let own = pairs.into_iter().filter(|(key, value)| belongs_to(hashes, key, value));
+        let kept_pairs = pairs.into_iter().filter(|(key, value)| belongs_to(hashes, key, value));
         to.write(WriteBatch {
-            ops: own.map(|(key, value)| WriteOp::Put(family, key, value)).collect(),
+            ops: kept_pairs.map(|(key, value)| WriteOp::Put(family, key, value)).collect(),
         });
         next = resume.map(Key);
     }

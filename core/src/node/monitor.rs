@@ -99,9 +99,13 @@ fn space_level(shared: &Shared) -> SpaceLevel {
 
 /// Finds the current problems and acts on them.
 pub(super) fn tick(shared: &Rc<Shared>) {
-    let (now, space, recovery) = (shared.step.now().mono, space_level(shared), &shared.recovery);
+    let now = shared.step.now().mono;
+    let space = space_level(shared);
+    let recovery = &shared.recovery;
     recovery.health.borrow_mut().tick(now, space);
     let topology = shared.topology();
+
+    // Collect the present problems.
     let mut problems = Problems::new();
     problems.extend(
         recovery
@@ -120,6 +124,8 @@ pub(super) fn tick(shared: &Rc<Shared>) {
         scrub::schedule(shared, &host);
     }
     update_service(shared, problems.contains_key(&Problem::NoQuorum));
+
+    // The coordinator compares them with the earlier ones, and returns the alarms and the recovery actions.
     let actions = recovery.coordinator.borrow_mut().update(now, problems);
     for action in actions {
         match action {
@@ -192,6 +198,8 @@ fn update_service(shared: &Shared, lacks_majority: bool) {
 
 fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) {
     let now = shared.step.now().mono;
+
+    // Count a silent peer as a failure of its circuit breaker, and report the problems of each link.
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
         if peer.heard.is_none_or(|at| 2 * knob::health_every() < now.since(at)) {
             peer.breaker.failed(now);
@@ -208,6 +216,8 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
             );
         }
     }
+
+    // Check that each shard has a majority of reachable voters.
     let is_live = |node| !problems.contains_key(&Problem::Unreachable(node));
     if let (Some(source), Some(system)) =
         (&*shared.txns.borrow(), topology.shards.get(&SYSTEM_SHARD))
@@ -217,6 +227,8 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
     if !topology.shards.values().all(|shard| shard.has_majority(is_live)) {
         problems.insert(Problem::NoQuorum, no_majority().into_fields().message);
     }
+
+    // Report whether this node is slow itself.
     let health = shared.recovery.health.borrow();
     if health.is_slow() {
         problems.insert(
@@ -252,13 +264,14 @@ fn examine_statements(shared: &Shared, problems: &mut Problems) {
 }
 
 fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) {
-    let (health, own) = (shared.recovery.health.borrow(), space_level(shared));
-    let (free, needed) = (
-        health.space.available >> 20,
-        health.space.needed(shared.tuning.borrow().watermarks.1).div_ceil(1 << 20),
-    );
+    let health = shared.recovery.health.borrow();
+    let local_level = space_level(shared);
+    let free = health.space.available >> 20;
+    let needed = health.space.needed(shared.tuning.borrow().watermarks.1).div_ceil(1 << 20);
     let figures = || format!("{} has {free} MiB free, writes need {needed} MiB", shared.me());
-    match own {
+
+    // Report the space of this node.
+    match local_level {
         SpaceLevel::Normal => None,
         SpaceLevel::Low => {
             problems.insert(Problem::DiskLow, format!("disk space is low: {}", figures()))
@@ -267,7 +280,10 @@ fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) 
             problems.insert(Problem::DiskFull, format!("disk full: {}", figures()))
         }
     };
-    let levels = health.peers().map(|(id, report)| (id, report.space)).chain([(shared.me(), own)]);
+
+    // New rows are refused if some disk is full and a shard has no majority of voters with space.
+    let levels =
+        health.peers().map(|(id, report)| (id, report.space)).chain([(shared.me(), local_level)]);
     let (full, others): (Vec<_>, Vec<_>) = levels
         .filter(|(id, _)| topology.shards.values().any(|shard| shard.target().voters.contains(id)))
         .partition(|(_, level)| SpaceLevel::Full <= *level);
@@ -283,22 +299,26 @@ fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) 
         lack.iter()
             .map(|reason| (Problem::WritesRefused, format!("new rows are refused: {reason}"))),
     );
-    let (now, recovers_until) = (shared.step.now().mono, &shared.recovery.recovers_until);
+
+    // Decide how to free space: by removing old versions early, shortening the log, or dropping entries.
+    let now = shared.step.now().mono;
+    let recovers_until = &shared.recovery.recovers_until;
     if !full.is_empty() {
         recovers_until.set(now + knob::space_recovery());
     }
     let is_low = !full.is_empty() || others.iter().any(|(_, level)| *level == SpaceLevel::Low);
     shared.recovery.needs_space.set(is_low && now < recovers_until.get());
-    shared.recovery.shortens_log.set(SpaceLevel::Low <= own);
-    shared.recovery.drops_entries.set(own == SpaceLevel::Exhausted && has_majority);
+    shared.recovery.shortens_log.set(SpaceLevel::Low <= local_level);
+    shared.recovery.drops_entries.set(local_level == SpaceLevel::Exhausted && has_majority);
     if let Some(source) = &*shared.txns.borrow() {
         source.lack_of_space.replace(lack);
     }
 }
 
 fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &mut Problems) {
-    let (health, shard, condition) =
-        (shared.recovery.health.borrow(), host.shard, &host.store.condition);
+    let health = shared.recovery.health.borrow();
+    let shard = host.shard;
+    let condition = &host.store.condition;
     condition
         .has_intact_peer
         .set(1 + health.replicas(shard).filter(|(_, replica)| replica.is_damaged).count() < voters);
@@ -342,11 +362,9 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
 /// speed.
 fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static str)> {
     let term = host.group.leads()?;
-    let (health, condition, is_full) = (
-        shared.recovery.health.borrow(),
-        &host.store.condition,
-        SpaceLevel::Full <= space_level(shared),
-    );
+    let health = shared.recovery.health.borrow();
+    let condition = &host.store.condition;
+    let is_full = SpaceLevel::Full <= space_level(shared);
     let members = host.group.members();
     let is_voter = |id: &NodeId| members.membership.voters.iter().all(|set| set.contains(id));
     let candidates = health.peers().filter(|(id, _)| is_voter(id)).filter_map(|(id, peer)| {
@@ -376,7 +394,8 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
 pub(super) fn fail_over(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<NodeId> {
     let (to, _) = better_leader(shared, host)?;
     if shared.draining.get() && !host.store.condition.is_damaged() {
-        let (shared, host) = (Rc::clone(shared), Rc::clone(host));
+        let shared = Rc::clone(shared);
+        let host = Rc::clone(host);
         shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
     } else {
         host.group.transfer_leader(to);

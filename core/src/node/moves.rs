@@ -20,7 +20,8 @@ use shardforge_kv::shard::topology::{ShardRecord, Topology};
 
 /// Returns what this node and the others have reported.
 pub(super) fn reports(shared: &Shared) -> NodeReports {
-    let (now, health) = (shared.step.now().mono, shared.recovery.health.borrow());
+    let now = shared.step.now().mono;
+    let health = shared.recovery.health.borrow();
     let mut reports = NodeReports::default();
     for (id, peer) in &shared.membership.borrow().peers {
         let silence = peer.silence(now);
@@ -35,8 +36,10 @@ pub(super) fn reports(shared: &Shared) -> NodeReports {
         spaces.chain([(shared.me(), own_space)]).filter(|(_, space)| SpaceLevel::Full <= *space);
     reports.full = full.map(|(id, _)| id).collect();
     let replicas = health.peers().flat_map(|(_, report)| &report.replicas);
-    let own = shared.all_hosts().into_iter().map(|host| (host.shard, host.bytes.get()));
-    for (shard, bytes) in replicas.map(|(shard, replica)| (*shard, replica.bytes)).chain(own) {
+    let local_sizes = shared.all_hosts().into_iter().map(|host| (host.shard, host.bytes.get()));
+    for (shard, bytes) in
+        replicas.map(|(shard, replica)| (*shard, replica.bytes)).chain(local_sizes)
+    {
         if let Some(bytes) = bytes {
             let largest = reports.bytes.entry(shard).or_default();
             *largest = bytes.max(*largest);
@@ -49,8 +52,9 @@ pub(super) fn reports(shared: &Shared) -> NodeReports {
 pub(super) fn place(shared: &Shared, topology: &mut Topology) {
     if shared.host(SYSTEM_SHARD).is_some_and(|host| host.replica.is_serving()) {
         let policy = shared.tuning.borrow().placement;
-        let (reports, inspector) = (reports(shared), shared.outbox.inspector.get());
-        let before = inspector.map(|own| (own, topology.clone()));
+        let reports = reports(shared);
+        let inspector = shared.outbox.inspector.get();
+        let before = inspector.map(|inspector| (inspector, topology.clone()));
         decide(topology, &reports, &policy);
         if let Some((inspector, before)) = before {
             inspector.placed([&before, topology], &reports, &policy);
@@ -120,9 +124,12 @@ fn next_step(shared: &Shared, host: &ShardHost, record: &ShardRecord) -> Progres
 
 /// Takes one step. Returns `None` if no further one is possible now.
 async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
-    let (shard, term) = (host.shard, host.group.leads()?);
+    let shard = host.shard;
+    let term = host.group.leads()?;
     // An earlier leader may have followed a newer topology than this node has.
     let topology = topology::read(shared).await.ok()?;
+
+    // Confirm that this node still leads the shard in the same term.
     host.group.read_index().await.ok().filter(|()| host.group.leads() == Some(term))?;
     let record = topology.shards.get(&shard)?;
     match next_step(shared, host, record) {
@@ -139,6 +146,7 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
             Some(())
         }
         Progress::Done => {
+            // The group has reached its target. Record the end of the move in the topology.
             let revision = record.moving.as_ref()?.revision;
             shardforge_kv::mark!(MoveSettling, shard);
             let mark_placed = |topology: &mut Topology| {

@@ -156,7 +156,7 @@ impl Node {
 
     /// Returns the number of tasks that wait for the node's thread, and of large writes that wait for the storage.
     pub fn queue_lengths(&self) -> [usize; 2] {
-        let writes = self.shared.txns.borrow().as_ref().map_or(0, |own| own.waiting_writes());
+        let writes = self.shared.txns.borrow().as_ref().map_or(0, |source| source.waiting_writes());
         [self.shared.step.held_count(), writes]
     }
 
@@ -244,9 +244,10 @@ impl Node {
 
     /// Returns the kinds of state that a node without clients does not have, and whether this one has each.
     pub fn leftovers(&self) -> Vec<(&'static str, bool)> {
-        let (txns, instance) = (self.shared.txns.borrow(), self.shared.instance.borrow());
+        let txns = self.shared.txns.borrow();
+        let instance = self.shared.instance.borrow();
         let of_txns = txns.iter().flat_map(|source| source.leftovers());
-        of_txns.chain(instance.iter().flat_map(|it| it.services.leftovers())).collect()
+        of_txns.chain(instance.iter().flat_map(|instance| instance.services.leftovers())).collect()
     }
 
     /// Returns the number of tasks and of calls in progress, for the simulator's checks.
@@ -351,6 +352,7 @@ impl Node {
     /// Turns what the tasks have collected into effects: one log append, the frames for other nodes, and one group of
     /// replies for each client.
     fn flush(&mut self, now: Now) {
+        // Append the collected records to the log. Their waiters run when the write is durable.
         let batch = self.shared.outbox.take_log();
         if let Some(log) = &mut self.log {
             let mut segments_max = None;
@@ -362,6 +364,7 @@ impl Node {
             } else if let Some(plan) = log.seal(now.mono) {
                 Self::append(&self.shared, plan);
             }
+            // Free old segments by copying their live entries. A lack of space lowers the limit of segments.
             if self.shared.recovery.shortens_log.take() {
                 segments_max = Some(SHORT_LOG_SEGMENTS);
                 log.seal_again_if_freed();
@@ -374,6 +377,8 @@ impl Node {
                 }
             }
         }
+
+        // Send the messages for the other nodes, the session cells and the clients.
         while let Some((to, messages)) = self.shared.outbox.take_messages() {
             for messages in frame::split(messages) {
                 let frame = self.shared.frame(to, messages);

@@ -81,7 +81,9 @@ impl Form {
     /// Returns a value as a number, and as SHOW displays it. The error describes the valid values.
     fn parse(self, text: &str) -> Result<(u64, String), String> {
         let within = |number: Option<u64>, min: u64, max: u64| {
-            number.filter(|it| (min..=max).contains(it)).map(|it| (it, it.to_string()))
+            number
+                .filter(|number| (min..=max).contains(number))
+                .map(|number| (number, number.to_string()))
         };
         match self {
             Self::Flag => match text.to_ascii_lowercase().as_str() {
@@ -110,10 +112,11 @@ impl Tuning {
                 .parse(text)
                 .map_err(|valid| format!("parameter \"{name}\" must be {valid}"))?;
             store(&mut self, number);
-            let (name, source) = ((*name).to_owned(), OVERRIDDEN.to_owned());
+            let name = (*name).to_owned();
+            let source = OVERRIDDEN.to_owned();
             let key = ConfiguredKey { name, value, source, needs_restart: false, pending: None };
-            match self.sql.keys.iter_mut().find(|own| own.name == key.name) {
-                Some(own) => *own = key,
+            match self.sql.keys.iter_mut().find(|configured_key| configured_key.name == key.name) {
+                Some(configured_key) => *configured_key = key,
                 None => self.sql.keys.push(key),
             }
         }
@@ -132,8 +135,8 @@ pub(super) fn replace(shared: &Shared, overrides: KeyOverrides) {
         return;
     }
     shared.log(LogLevel::Info, format!("the keys of ALTER SYSTEM are now {overrides:?}"));
-    let (earlier, alarm) =
-        (shared.overrides.replace(overrides), &shared.recovery.refused_configuration);
+    let earlier = shared.overrides.replace(overrides);
+    let alarm = &shared.recovery.refused_configuration;
     // An alarm that the earlier overrides have not caused is about a file, and remains.
     let about_file = alarm.take().filter(|_| check(shared, &earlier).is_ok());
     let configured = shared.configured.borrow().clone();

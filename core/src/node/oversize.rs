@@ -48,8 +48,8 @@ fn may_split(shared: &Shared, topology: &Topology) -> bool {
 
 /// Returns the shards with too many commits, and their borders. A split only helps if other nodes can take a child.
 fn busy_shards(shared: &Shared, hosts: &[Rc<ShardHost>], window: Duration) -> Vec<(ShardId, u16)> {
-    let (topology, rate_max) =
-        (shared.topology(), shared.tuning.borrow().placement.shard_commits_max);
+    let topology = shared.topology();
+    let rate_max = shared.tuning.borrow().placement.shard_commits_max;
     let has_room = usize::from(topology.factor) < topology.in_state(NodeState::Active).count();
     let commits_max = rate_max.saturating_mul(window.as_millis() as u64) / 1_000;
     let samples = hosts.iter().map(|host| (host.shard, host.replica.take_commits()));

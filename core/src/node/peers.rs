@@ -144,6 +144,7 @@ fn handle_beat(shared: &Shared, from: NodeId, incarnation: Incarnation, report: 
 }
 
 fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message: PeerMessage) {
+    // Ignore messages from nodes that are not members.
     let is_member = shared.membership.borrow().peers.contains_key(&from);
     if !is_member {
         return;
@@ -209,7 +210,7 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         PeerMessage::Closed(report) => closing::receive(shared, from, *report),
         PeerMessage::SessionsWanted { id } => send_sessions(shared, from, id),
         PeerMessage::SessionsKnown { id, mut sessions } => {
-            sessions.iter_mut().for_each(|own| own.received_from(from, incarnation));
+            sessions.iter_mut().for_each(|session| session.received_from(from, incarnation));
             shared.session_requests.answered(id, sessions)
         }
         PeerMessage::Interrupt(interruption) => {
@@ -222,7 +223,8 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
 
 /// Sends the sessions of all cells to a node, unless a cell answers too late.
 fn send_sessions(shared: &Rc<Shared>, to: NodeId, id: u64) {
-    let (node, instance) = (Rc::clone(shared), shared.instance.borrow().clone());
+    let node = Rc::clone(shared);
+    let instance = shared.instance.borrow().clone();
     let mut answer = Box::pin(async move {
         let sessions = match instance {
             Some(instance) => node.step.timeout(knob::broadcast_wait(), instance.sessions()).await,

@@ -43,7 +43,8 @@ async fn send_hellos(shared: Rc<Shared>) {
 /// Sends heartbeats for this incarnation to the system shard's leader and to all other nodes. Also completes schema
 /// changes that a stopped node has left (see `fences`), and removes old row versions (see `collect`).
 async fn send_heartbeats(shared: Rc<Shared>) {
-    let (publisher, collector) = (fences::Publisher::default(), Collector::default());
+    let publisher = fences::Publisher::default();
+    let collector = Collector::default();
     loop {
         let formed = shared.membership.borrow().cluster.is_some();
         if formed {
@@ -59,7 +60,11 @@ async fn send_heartbeats(shared: Rc<Shared>) {
             merge::check(&shared);
             moves::check(&shared);
             leaders::check(&shared);
-            shared.instance.borrow().iter().for_each(|own| check_subscriptions(&own.services));
+            shared
+                .instance
+                .borrow()
+                .iter()
+                .for_each(|instance| check_subscriptions(&instance.services));
         }
         shared.step.sleep(knob::health_every()).await;
     }

@@ -160,7 +160,8 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
         number: 0,
     };
     let (meta, mut chunk) = fetch(shared, host, source, at).await?;
-    let (last, machine) = (meta.last, &host.machine);
+    let last = meta.last;
+    let machine = &host.machine;
     // Only the growth of the log counts, because a damaged store may have been unable to flush before.
     let before = host.unflushed_bytes();
     let check = || {

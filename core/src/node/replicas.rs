@@ -85,7 +85,8 @@ pub(super) fn without_removed(
         }
         if stores.contains(shard) {
             shardforge_kv::mark!(StoreLeftOver, *shard);
-            let (outbox, shard) = (shared.outbox.clone(), *shard);
+            let outbox = shared.outbox.clone();
+            let shard = *shard;
             let remove = move || drop(outbox.ask(|token| StorageEffect::Drop(token, shard)));
             shared.outbox.append(shard, [], Some(Box::new(remove)));
         }
@@ -212,7 +213,8 @@ fn discard(shared: &Rc<Shared>, host: Rc<ShardHost>, least: Ballot, since: u64) 
     let shared = Rc::clone(shared);
     shared.step.clone().spawn_detached(async move {
         quiesce(&shared, &host).await;
-        let ballot = host.group.retire().await.filter(|own| least.term < own.term).unwrap_or(least);
+        let ballot =
+            host.group.retire().await.filter(|ballot| least.term < ballot.term).unwrap_or(least);
         drop(host);
         shardforge_kv::mark!(TombstoneWritten, shard);
         shared.persist(shard, tombstone(ballot, since)).await;

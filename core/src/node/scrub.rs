@@ -95,7 +95,8 @@ impl Scrubber {
         self.reset();
         shardforge_kv::mark!(ScrubBegun, store.shard);
         self.last.set(Some(self.step.now().mono));
-        let (mut pin, me) = (Pin(store.clone(), Token::default()), Rc::clone(self));
+        let mut pin = Pin(store.clone(), Token::default());
+        let me = Rc::clone(self);
         // If this fails, the first read fails too.
         drop(store.outbox.ask(|token| {
             pin.1 = token;
@@ -116,7 +117,8 @@ impl Scrubber {
         counted: (Timestamp, HashRange),
     ) -> Option<u64> {
         let (threshold, hashes) = counted;
-        let (store, mut checksum) = (pin.0.clone(), RowChecksum::default());
+        let store = pin.0.clone();
+        let mut checksum = RowChecksum::default();
         loop {
             if !is_urgent {
                 let _turn = self.pace.lock().await;
@@ -144,11 +146,12 @@ impl Scrubber {
 
 /// Orders a scrub if this node leads the shard and one is due.
 pub(super) fn schedule(shared: &Shared, host: &ShardHost) {
-    let (scrubber, now, every) =
-        (&host.machine.scrubber, shared.step.now().mono, shared.tuning.borrow().scrub_every);
+    let scrubber = &host.machine.scrubber;
+    let now = shared.step.now().mono;
+    let every = shared.tuning.borrow().scrub_every;
     // An order ends the scrubs that are running, so the period begins after the slowest one.
     let is_awaited =
-        shared.recovery.health.borrow().replicas(host.shard).any(|own| own.1.is_scrubbing);
+        shared.recovery.health.borrow().replicas(host.shard).any(|report| report.1.is_scrubbing);
     if scrubber.is_running() || is_awaited {
         scrubber.last.set(Some(now));
     }
@@ -160,20 +163,20 @@ pub(super) fn schedule(shared: &Shared, host: &ShardHost) {
         return;
     }
     scrubber.last.set(Some(now));
-    let (replica, order) =
-        (Rc::clone(&host.replica), ScrubOrder { id: shared.step.random_u64(), is_urgent: false });
+    let replica = Rc::clone(&host.replica);
+    let order = ScrubOrder { id: shared.step.random_u64(), is_urgent: false };
     shared.step.spawn_detached(async move { drop(replica.order_scrub(order).await) });
 }
 
 /// Compares the own checksum with the reported ones. A store that a majority contradicts is detached. Returns
 /// whether all have reported and no checksum has a majority.
 pub(super) fn compare(health: &HealthChecker, host: &ShardHost, voters: usize) -> bool {
-    let Some((id, own)) = host.machine.scrubber.result.get() else { return false };
+    let Some((id, local_checksum)) = host.machine.scrubber.result.get() else { return false };
     let reported = health.replicas(host.shard).filter_map(|(_, replica)| replica.checksum);
     let sums: Vec<u64> =
-        reported.filter(|(of, _)| *of == id).map(|(_, sum)| sum).chain([own]).collect();
+        reported.filter(|(of, _)| *of == id).map(|(_, sum)| sum).chain([local_checksum]).collect();
     let common = majority(&sums, voters);
-    if common.is_some_and(|common| common != own) {
+    if common.is_some_and(|common| common != local_checksum) {
         host.store.condition.detach("its rows differ from those of the other replicas");
     }
     common.is_none() && sums.len() == voters
@@ -190,6 +193,7 @@ pub(super) async fn check(shared: &Rc<Shared>) -> Result<Vec<String>, SqlError> 
     let cache = source.router().cache();
     let mut open: VecDeque<_> = cache.map().shards().iter().map(|shard| (shard.id, 0)).collect();
     while let Some((shard, repeats)) = open.pop_front() {
+        // A shard that was split or merged is replaced in the queue by its successors.
         let successors = cache.map().successors(shard);
         if successors[..] != [shard] {
             let is_new = |child: &ShardId| open.iter().all(|(other, _)| other != child);
@@ -197,6 +201,7 @@ pub(super) async fn check(shared: &Rc<Shared>) -> Result<Vec<String>, SqlError> 
             open.extend(children.into_iter().map(|child| (child, repeats)));
             continue;
         }
+        // Scrub all replicas of the shard. Repeat an interrupted scrub a limited number of times.
         let before = shared.topology().shards.get(&shard).cloned();
         let nodes = match &before {
             Some(record) => Vec::from_iter(record.settled.all()),
@@ -258,8 +263,9 @@ async fn result_of(
         let reports = shared.recovery.health.borrow();
         reports.replicas(shard).find(|(of, _)| *of == node).map(|(_, replica)| replica)
     };
-    let earlier = health().and_then(|own| own.checksum);
-    let (mut until, mut is_interrupted) = (shared.step.now().mono + BEGIN_WAIT, false);
+    let earlier = health().and_then(|replica| replica.checksum);
+    let mut until = shared.step.now().mono + BEGIN_WAIT;
+    let mut is_interrupted = false;
     loop {
         match health() {
             Some(ReplicaHealth { is_damaged: true, .. }) => return Err("is damaged"),

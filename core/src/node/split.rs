@@ -57,14 +57,15 @@ pub(super) fn check(shared: &Rc<Shared>) {
 
 /// Takes the steps that are possible now. The next check repeats those that fail.
 async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
-    let (machine, split) = (&host.machine.machine, shared.topology().split_of(host.shard));
+    let machine = &host.machine.machine;
+    let split = shared.topology().split_of(host.shard);
     let is_running = || shared.topology().shards.contains_key(&host.shard);
     if let Some(split) = split.filter(|_| is_running() && machine.retirement().is_none()) {
         // The copies have to flush the store, and writers wait for them.
         if host.group.leads().is_some() && !host.store.condition.is_damaged() {
             host.flush().await;
-            let (resigned, limit) =
-                (host.replica.resign_for_split(shared.me()), knob::split_retire_timeout());
+            let resigned = host.replica.resign_for_split(shared.me());
+            let limit = knob::split_retire_timeout();
             resigned.await;
             let _ = shared.step.timeout(limit, host.replica.retire(split)).await;
         } else {
@@ -86,9 +87,12 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &Retirement) {
     let is_missing =
         |child: ShardId| shared.host(child).is_none() && !shared.replicas.is_removed(child);
+
+    // Create the missing children if this node is a member and the store of the parent is usable.
     let has_work = retirement.split.ids().into_iter().any(is_missing)
         && retirement.members.members.contains_key(&shared.me());
     if has_work && parent.store.condition.generation().is_some() {
+        // The store of the parent must not be replaced during the copy.
         let _turn = parent.machine.replacing.lock().await;
         let creations = retirement.split.children.map(async |(child, hashes)| {
             if is_missing(child)
@@ -111,6 +115,8 @@ async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &R
         });
         join_all(creations).await;
     }
+
+    // Route the requests of this node to the children.
     if let Some(source) = &*shared.txns.borrow() {
         source.router().cache().replace(Succession::Split(retirement.split));
     }

@@ -33,7 +33,8 @@ const DOUBLINGS_MAX: u32 = 6;
 
 /// Runs until the node halts.
 pub(super) async fn watch(shared: Rc<Shared>) {
-    let (mut calm, mut attempts) = (Calm::new(), Attempts::new());
+    let mut calm = Calm::new();
+    let mut attempts = Attempts::new();
     loop {
         shared.step.sleep(CHECK_EVERY).await;
         calm = measure(&shared, &calm);
@@ -53,8 +54,8 @@ fn bytes_max(shared: &Shared) -> u64 {
 }
 
 fn measure(shared: &Shared, before: &Calm) -> Calm {
-    let (now, rate_max) =
-        (shared.step.now().mono, shared.tuning.borrow().placement.shard_commits_max);
+    let now = shared.step.now().mono;
+    let rate_max = shared.tuning.borrow().placement.shard_commits_max;
     let commits_max = rate_max.saturating_mul(CHECK_EVERY.as_secs()) / (2 * LIMIT_SHARE);
     let measured = shared.all_hosts().into_iter().map(|host| {
         let commits = host.machine.machine.commits();
@@ -68,7 +69,8 @@ fn measure(shared: &Shared, before: &Calm) -> Calm {
 
 /// Returns two shards that should merge. The borders of `init` stay. Only the size of a shard without a replica here is known.
 fn candidates(shared: &Shared, calm: &Calm, attempts: &Attempts) -> Option<[ShardId; 2]> {
-    let (now, after) = (shared.step.now().mono, shared.tuning.borrow().placement.merge_after);
+    let now = shared.step.now().mono;
+    let after = shared.tuning.borrow().placement.merge_after;
     let source = shared.txns.borrow().clone().filter(|_| !after.is_zero())?;
     let wait = |shard| {
         after.saturating_mul(1 << attempts.get(&shard).map_or(0, |count| DOUBLINGS_MAX.min(*count)))
@@ -76,7 +78,8 @@ fn candidates(shared: &Shared, calm: &Calm, attempts: &Attempts) -> Option<[Shar
     let is_calm =
         |shard| calm.get(&shard).is_none_or(|(since, _)| wait(shard) <= now.since(*since));
     let map = source.router().cache().map();
-    let (topology, reports) = (shared.topology(), moves::reports(shared));
+    let topology = shared.topology();
+    let reports = moves::reports(shared);
     let fixed: BTreeSet<u16> =
         map.first_shards().filter_map(|id| Some(map.hashes(id)?.first)).collect();
     let pairs = map.shards()[1..].windows(2).filter(|pair| !fixed.contains(&pair[1].hashes.first));
@@ -135,6 +138,8 @@ fn mergeable(
     {
         return Err(format!("their hashes are not adjacent: {one}, and {other}"));
     }
+
+    // Check each shard on its own.
     let describe = |shard: ShardId| {
         let (record, hashes) = topology
             .shards
@@ -159,6 +164,8 @@ fn mergeable(
     };
     let mut parents = [describe(shards[0])?, describe(shards[1])?];
     parents.sort_by_key(|(_, hashes)| hashes.first);
+
+    // Check the conditions of the cluster, and the size of both shards together.
     Err(match (topology.running_merge().map(|merge| merge.ids()), size(reports, shards)) {
         _ if MERGES_MAX <= topology.merges.decided.len() => {
             format!("a cluster merges at most {MERGES_MAX} times")

@@ -89,7 +89,7 @@ pub fn rows(pairs: &PackedPairs) -> impl Iterator<Item = (&[u8], &[u8])> {
 pub fn span(pairs: &PackedPairs) -> Span {
     let ends = rows(pairs)
         .map(|(key, _)| (key, key))
-        .reduce(|all, own| (all.0.min(own.0), all.1.max(own.1)));
+        .reduce(|all, row_ends| (all.0.min(row_ends.0), all.1.max(row_ends.1)));
     let (first, last) = ends.unwrap_or_default();
     Span { start: first.to_vec().into(), end: Key::from(last.to_vec()).successor() }
 }

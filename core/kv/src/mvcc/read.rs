@@ -90,8 +90,8 @@ pub fn expect_filtered(reply: ReadReply) -> (ReadReply, BTreeSet<Timestamp>) {
 /// Returns the packed versions that belong to a shard with these hashes.
 pub fn packed_within(hashes: HashRange, rows: &PackedPairs) -> PackedPairs {
     let mut packer = Packer::default();
-    let own = rows.iter().filter(|(key, value)| belongs_to(hashes, key, value));
-    own.for_each(|(key, value)| packer.put([key, &[]], [value, &[]]));
+    let rows_in_range = rows.iter().filter(|(key, value)| belongs_to(hashes, key, value));
+    rows_in_range.for_each(|(key, value)| packer.put([key, &[]], [value, &[]]));
     packer.take()
 }
 

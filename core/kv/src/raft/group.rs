@@ -205,6 +205,8 @@ impl RaftGroup {
         let suspect = recovered.suspect;
         let log = LogHandle::new(config.group, ports.log.clone(), recovered)?;
         log.follow_store(ports.machine.applied().position);
+
+        // Close the vote gate if the log may lack acknowledged entries. A sole voter has no peer to recover from.
         let stored = || ports.machine.applied().membership.membership;
         let members = log.borrow().last_membership().unwrap_or_else(stored);
         let sole_voter = members.is_sole_voter(config.node);
@@ -259,6 +261,8 @@ impl RaftGroup {
             turns: Mutex::new(()),
             proposals: RefCell::default(),
         }));
+
+        // Start openraft and the background tasks: vote guard, survey, heartbeats, election timer, leadership.
         group.raft().run();
         group.guard_start();
         group.ask_around();

@@ -20,7 +20,8 @@ impl RaftGroup {
         let weak = Rc::downgrade(&self.0);
         let step = self.inner().step.clone();
         let every = Duration::from_millis(self.config().heartbeat_ms);
-        let (mut server, mut woken) = (self.0.server.clone(), self.0.activity.woken.subscribe());
+        let mut server = self.0.server.clone();
+        let mut woken = self.0.activity.woken.subscribe();
         self.inner().step.spawn_detached(async move {
             loop {
                 step.sleep_until(next_heartbeat(step.now().mono, every)).await;

@@ -126,7 +126,8 @@ impl Log {
 
     /// The first index such that the entries from it up to `last` have at most `bytes_max` bytes.
     pub(super) fn start_within(&self, last: u64, bytes_max: usize) -> u64 {
-        let (end, bytes_max) = (self.end_at(last), bytes_max as u64);
+        let end = self.end_at(last);
+        let bytes_max = bytes_max as u64;
         if end.saturating_sub(self.purged_end) <= bytes_max {
             return self.start();
         }
@@ -229,6 +230,8 @@ impl LogHandle {
             persisted: None,
             committed: None,
         };
+
+        // The recovered entries must follow each other without a gap.
         for entry in recovered.entries {
             if entry.position.index != log.end_index() {
                 return Err(RaftError::Recovered(format!(
@@ -242,6 +245,8 @@ impl LogHandle {
             log.push(entry);
         }
         log.persisted = log.last();
+
+        // A recorded commit position is valid only if the log still holds it.
         let recorded_commit = Cell::new(recovered.committed.filter(|at| log.holds(*at)));
         Ok(Self(Rc::new(LogShared {
             group,

@@ -66,13 +66,19 @@ impl Membership {
         let Some(voting) = self.voters.last() else { return Progress::Wait };
         let transfer =
             |to: BTreeSet<NodeId>| to.intersection(current).next().copied().map(Progress::Transfer);
+
+        // A leader that is not in the newest set of voters transfers its leadership.
         if !voting.contains(&leader) {
             return transfer(voting.clone()).unwrap_or(Progress::Wait);
         }
+
+        // Leave a joint configuration before any other change.
         if 1 < self.voters.len() {
             crate::mark!(JointMembersFound);
             return Progress::Change(GroupChange::SetVoters(voting.clone()));
         }
+
+        // New members join as learners. Surplus learners leave last, when the voters are right.
         if !members.is_subset(&present) {
             return Progress::Change(GroupChange::AddLearners(members - &present));
         }
@@ -82,6 +88,8 @@ impl Membership {
                 false => Progress::Change(GroupChange::RemoveLearners(&present - members)),
             };
         }
+
+        // New voters must catch up first. A leader that is to leave then transfers its leadership, if it can.
         if !(voters - voting).is_subset(current) {
             return Progress::Wait;
         }
@@ -90,6 +98,8 @@ impl Membership {
         {
             return transfer;
         }
+
+        // Change the voters, with the leader still among them, if a majority of the new set is up to date.
         let next = voters | &BTreeSet::from([leader]);
         match next != *voting && next.len() < 2 * next.intersection(current).count() {
             true => Progress::Change(GroupChange::SetVoters(next)),
@@ -191,7 +201,8 @@ mod tests {
     fn step(sets: &[&[u32]], members: &[u32], wanted: &[u32], current: &[u32]) -> Progress {
         let members = nodes(members).into_iter().map(|node| (node, MemberInfo::default()));
         let voters = sets.iter().map(|set| nodes(set)).collect();
-        let (group, wanted) = (Membership { voters, members: members.collect() }, nodes(wanted));
+        let group = Membership { voters, members: members.collect() };
+        let wanted = nodes(wanted);
         group.next_step(&wanted, &wanted, NodeId::machine(1), &nodes(current))
     }
 
@@ -201,7 +212,9 @@ mod tests {
 
     #[test]
     fn a_node_votes_only_after_it_has_caught_up() {
-        let (old, all, new): (&[u32], _, _) = (&[1, 2, 3], &[1, 2, 3, 4], &[1, 2, 4]);
+        let old: &[u32] = &[1, 2, 3];
+        let all = &[1, 2, 3, 4];
+        let new = &[1, 2, 4];
         let added = Progress::Change(GroupChange::AddLearners(nodes(&[4])));
         assert_eq!(step(&[old], old, new, old), added);
         assert_eq!(step(&[old], all, new, old), Progress::Wait);
@@ -221,7 +234,8 @@ mod tests {
     /// cockroachdb/cockroach#69964
     #[test]
     fn a_leader_that_goes_transfers_to_a_voter_that_is_up_to_date() {
-        let (all, third) = (&[1, 2, 3, 4], Progress::Transfer(NodeId::machine(3)));
+        let all = &[1, 2, 3, 4];
+        let third = Progress::Transfer(NodeId::machine(3));
         assert_eq!(step(&[&[1, 2, 3]], all, &[2, 3, 4], &[1, 3, 4]), third);
         assert_eq!(step(&[&[1]], &[1, 3], &[3], &[1, 3]), set(&[1, 3]));
         assert_eq!(step(&[&[1, 3]], &[1, 3], &[3], &[1]), Progress::Wait);

@@ -254,8 +254,8 @@ impl Client {
     /// A follower whose replies do not arrive gets no appends, because each of them delays its election. It gets a
     /// request without that effect until it answers.
     async fn await_contact(&self) -> Result<(), RPCError<TypeConfig>> {
-        let (since, wait) =
-            (self.peers.silent_since.borrow().get(&self.target).copied(), self.peers.reply_timeout);
+        let since = self.peers.silent_since.borrow().get(&self.target).copied();
+        let wait = self.peers.reply_timeout;
         if since.is_some_and(|since| wait <= self.peers.step.now().mono.since(since)) {
             Box::pin(self.ask(RaftRequest::LogEnd, RPCTypes::AppendEntries, wait)).await?;
         }

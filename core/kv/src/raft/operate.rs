@@ -49,13 +49,14 @@ impl RaftGroup {
     /// heartbeats during it. Suspect followers would neither recover nor start an election.
     fn end_failed_transfer(&self) {
         let Some(term) = self.leads() else { return };
-        let (weak, step) = (Rc::downgrade(&self.0), self.0.step.clone());
+        let weak = Rc::downgrade(&self.0);
+        let step = self.0.step.clone();
         // The followers that may stand have done so by then.
         let wait = 4 * self.config().lease();
         self.start(async move {
             loop {
                 step.sleep(wait).await;
-                let group = weak.upgrade().map(Self).filter(|own| own.leads() == Some(term));
+                let group = weak.upgrade().map(Self).filter(|group| group.leads() == Some(term));
                 let Some(group) = group else { return };
                 if !group.abstain(term + 1).await {
                     return;
@@ -76,7 +77,9 @@ impl RaftGroup {
     /// Tries to become the first leader of a newborn group. The term rises only after a majority has granted a pre-vote, so
     /// the other replicas may be created later.
     pub fn campaign(&self) {
-        let (weak, step, term) = (Rc::downgrade(&self.0), self.0.step.clone(), self.term());
+        let weak = Rc::downgrade(&self.0);
+        let step = self.0.step.clone();
+        let term = self.term();
         self.start(async move {
             while let Some(group) = weak.upgrade().map(Self)
                 && step.now().mono < group.0.stands_from
@@ -100,7 +103,9 @@ impl RaftGroup {
     pub fn status(&self) -> RaftStatus {
         let inner = self.inner();
         let role = self.role();
-        let (server, data, log) = (inner.server.borrow(), inner.data.borrow(), inner.log.borrow());
+        let server = inner.server.borrow();
+        let data = inner.data.borrow();
+        let log = inner.log.borrow();
         let matching = data.replication.as_ref().map(|replication| {
             replication.iter().map(|(id, at)| (*id, convert::positions(at.as_ref()))).collect()
         });
@@ -135,7 +140,9 @@ impl RaftGroup {
         }
         let inner = self.inner();
         let role = self.role();
-        let (server, data, log) = (inner.server.borrow(), inner.data.borrow(), inner.log.borrow());
+        let server = inner.server.borrow();
+        let data = inner.data.borrow();
+        let log = inner.log.borrow();
         let matching = data.replication.as_ref().into_iter().flatten();
         let matching = matching.map(|(id, at)| (*id, convert::positions(at.as_ref())));
         old.vote != log.vote()

@@ -100,7 +100,9 @@ impl RaftGroup {
     /// `None` if there is no such follower, or if too many bytes would have to be kept for it.
     fn needed_from(&self, flushed: LogPosition) -> Option<u64> {
         let inner = self.inner();
-        let (log, data, now) = (inner.log.borrow(), inner.data.borrow(), inner.step.now().mono);
+        let log = inner.log.borrow();
+        let data = inner.data.borrow();
+        let now = inner.step.now().mono;
         let matching =
             |node: &NodeId| convert::positions(data.replication.as_ref()?.get(node)?.as_ref());
         let mut transfers = inner.peers.transfers.borrow_mut();

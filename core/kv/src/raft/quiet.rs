@@ -124,7 +124,8 @@ impl RaftGroup {
 
     /// Whether this leader has lost its quorum, and must send no heartbeat now.
     pub(super) fn is_pausing(&self) -> bool {
-        let (now, activity) = (self.0.step.now().mono, &self.0.activity);
+        let now = self.0.step.now().mono;
+        let activity = &self.0.activity;
         let Some(term) = self.leads().filter(|_| !activity.is_quiet() && !self.is_sole_voter())
         else {
             return false;
@@ -146,7 +147,8 @@ impl RaftGroup {
         if !self.0.activity.follows_quietly.get() {
             return Duration::ZERO;
         }
-        let (voters, leader) = (self.members().membership.voter_ids(), self.leader());
+        let voters = self.members().membership.voter_ids();
+        let leader = self.leader();
         let earlier = voters.range(..self.config().node).filter(|voter| Some(**voter) != leader);
         Duration::from_millis(self.config().heartbeat_ms * earlier.count() as u64)
     }

@@ -127,6 +127,8 @@ impl RaftGroup {
         if limit::SNAPSHOT_CHUNK_BYTES < bytes.len() {
             return None;
         }
+
+        // Accept only the next chunk of the transfer. A repeated chunk is acknowledged again.
         let mut sink = {
             let mut incoming = self.inner().incoming.borrow_mut();
             let arrival = incoming.arrivals.get_mut(&from).filter(|a| a.transfer == transfer);
@@ -145,6 +147,8 @@ impl RaftGroup {
         };
         let length = bytes.len() as u64;
         let taken = sink.chunk(bytes).await;
+
+        // The transfer may have ended or been replaced during the write.
         let mut incoming = self.inner().incoming.borrow_mut();
         let arrival = incoming.arrivals.get_mut(&from).filter(|a| a.transfer == transfer)?;
         match taken {
@@ -170,6 +174,8 @@ impl RaftGroup {
         chunks: u32,
     ) -> Option<RaftReply> {
         let transfer = (from, transfer);
+
+        // Answer a repeated request from the installation's state. Otherwise begin to install the complete transfer.
         let (ballot, meta, snapshot) = {
             let mut incoming = self.inner().incoming.borrow_mut();
             if let Some(reply) = incoming.installed(transfer) {
@@ -187,6 +193,8 @@ impl RaftGroup {
             incoming.installation = Some(Installation { transfer, left_bytes, outcome: None });
             (ballot, meta, snapshot)
         };
+
+        // Store the members first, because the installation purges the log.
         self.inner().log.keep_members(meta.membership.clone());
         crate::mark!(SnapshotComplete, self.config().group, from);
         assert!(ambient::is_entered(), "a task runs inside its stepper");
@@ -196,6 +204,8 @@ impl RaftGroup {
             // The group has stopped.
             Err(_) => RaftReply::Refused,
         };
+
+        // Drop the transfers that are not newer than this snapshot, and keep the reply for repeated requests.
         let mut incoming = self.inner().incoming.borrow_mut();
         incoming.arrivals.retain(|_, other| meta.last < other.meta.last);
         if let Some(installation) = &mut incoming.installation {

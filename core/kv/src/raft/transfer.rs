@@ -133,7 +133,8 @@ impl Client {
 
     /// Whether the follower confirms that it has this entry. The end of its log does not prove that.
     async fn has_entry(&self, vote: &Vote, previous: Option<LogPosition>, wait: Duration) -> bool {
-        let (peers, ballot) = (&self.peers, convert::ballot(vote));
+        let peers = &self.peers;
+        let ballot = convert::ballot(vote);
         let probe = RaftRequest::Append { ballot, previous, entries: Vec::new(), committed: None };
         previous.is_some()
             && matches!(
@@ -154,7 +155,8 @@ impl Client {
     ) -> Sent<RaftReply> {
         let (id, request) = asked;
         let peers = &self.peers;
-        let (mut heard, mut pause) = (peers.step.now().mono, wait);
+        let mut heard = peers.step.now().mono;
+        let mut pause = wait;
         loop {
             let mut answer = peers.ask(self.target, id, request.clone(), pause).await;
             while let Ok(RaftReply::SnapshotUnderWay { left_bytes }) = answer {

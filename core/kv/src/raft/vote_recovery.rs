@@ -43,7 +43,8 @@ impl RaftGroup {
     /// Returns the reply to a peer's survey. The log of a new replica lacks what an earlier replica of this node has
     /// acknowledged. All of that precedes the committed membership for which it was created, so it reports that position.
     pub(super) fn reported_log_end(&self) -> Option<LogEnd> {
-        let (log, mut end) = (&self.inner().log, self.log_end());
+        let log = &self.inner().log;
+        let mut end = self.log_end();
         if log.is_new() {
             end.last_log = end.last_log.max(Some(log.since_position()?));
         }
@@ -109,21 +110,30 @@ impl RaftGroup {
         let answers = join_all(asked).await.into_iter();
         let answers: BTreeMap<NodeId, LogEnd> =
             answers.filter_map(|(voter, answer)| Some((voter, answer?))).collect();
+
+        // A lost vote must be recovered before the log.
         if inner.lacks_vote.get() {
             *goal = None;
             return self.recover_vote(&answers).await;
         }
-        let own = self.log_end();
-        let leader = answers.values().find(|end| end.leads && own.term <= end.term);
+
+        // The goal is the end of the first current leader's log. It stays fixed, so that this replica can reach it.
+        let local_end = self.log_end();
+        let leader = answers.values().find(|end| end.leads && local_end.term <= end.term);
         *goal = goal.or(leader.and_then(|leader| leader.last_log));
         let is_enough = answers.len() == voters.len();
         let all = !voters.is_empty() && is_enough;
-        let longest = all && answers.values().all(|end| !end.leads && end.last_log <= own.last_log);
+
+        // The log is complete if all voters have answered, none leads, and none has a longer log.
+        let longest =
+            all && answers.values().all(|end| !end.leads && end.last_log <= local_end.last_log);
         *inner.peers.heard.borrow_mut() = if longest {
             answers.iter().map(|(voter, end)| (*voter, end.incarnation)).collect()
         } else {
             BTreeMap::new()
         };
+
+        // It is also complete once the entries up to the goal are applied.
         let has_all =
             goal.is_some_and(|goal| Some(goal.index) <= self.applied().map(|at| at.index));
         if !self.is_trusted() && (longest || has_all) {
@@ -175,9 +185,10 @@ impl RaftGroup {
             return;
         }
         self.raft().runtime_config().elect(false);
-        let (weak, step) = (Rc::downgrade(&self.0), self.0.step.clone());
-        let (until, pause) =
-            (self.0.gate.start_until().max(self.0.stands_from), self.config().heartbeat_ms);
+        let weak = Rc::downgrade(&self.0);
+        let step = self.0.step.clone();
+        let until = self.0.gate.start_until().max(self.0.stands_from);
+        let pause = self.config().heartbeat_ms;
         self.0.step.spawn_detached(async move {
             step.sleep_until(until).await;
             while weak.upgrade().is_some_and(|inner| inner.log.is_new()) {

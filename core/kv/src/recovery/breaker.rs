@@ -50,8 +50,8 @@ mod tests {
 
     #[test]
     fn an_open_breaker_passes_one_probe_and_closes_with_an_answer() {
-        let (mut breaker, later) =
-            (CircuitBreaker::default(), Mono::ZERO + knob::breaker_probe_every());
+        let mut breaker = CircuitBreaker::default();
+        let later = Mono::ZERO + knob::breaker_probe_every();
         for _ in 0..knob::breaker_failures_max() {
             assert!(breaker.allows(Mono::ZERO));
             breaker.failed(Mono::ZERO);

@@ -75,8 +75,9 @@ mod tests {
     #[test]
     fn attempts_back_off_and_an_alarm_is_raised_and_cleared_once() {
         let mut coordinator = RecoveryCoordinator::default();
-        let problems =
-            || [Problem::DiskFull, Problem::NoQuorum].map(|it| (it, String::new())).into();
+        let problems = || {
+            [Problem::DiskFull, Problem::NoQuorum].map(|problem| (problem, String::new())).into()
+        };
         let counts: Vec<_> = (0..8)
             .map(|n| {
                 coordinator.update(Mono::ZERO + n * knob::recovery_pause_min(), problems()).len()

@@ -234,7 +234,8 @@ mod tests {
 
     #[test]
     fn rare_slow_syncs_are_slowness_until_they_end() {
-        let (mut checker, peer) = (HealthChecker::default(), HealthReport::default());
+        let mut checker = HealthChecker::default();
+        let peer = HealthReport::default();
         for tick in 1..=24_u32 {
             let now = Mono::ZERO + tick * knob::health_every();
             checker.tick(now, SpaceLevel::Normal);
@@ -249,7 +250,8 @@ mod tests {
 
     #[test]
     fn one_pause_is_not_slowness_but_a_waiting_sync_is() {
-        let (mut checker, peer) = (HealthChecker::default(), HealthReport::default());
+        let mut checker = HealthChecker::default();
+        let peer = HealthReport::default();
         let at = |tick: u32| Mono::ZERO + tick * knob::health_every();
         checker.appended(at(0), 1);
         checker.tick(at(0), SpaceLevel::Normal);

@@ -182,7 +182,8 @@ impl Replica {
 
     /// Compares the locks that the session holds with those of the lock table. Restores them if the leader is new.
     fn register(&self, term: u64, body: &AdvisoryBody) -> Result<AdvisoryResult, ReplicaError> {
-        let (session, now) = (body.session, self.ports.clock.now().mono);
+        let session = body.session;
+        let now = self.ports.clock.now().mono;
         let has_reported = self.all_have_reported(now);
         let has_ended = {
             let over = self.over.borrow();
@@ -191,9 +192,13 @@ impl Replica {
         let mut leader = self.leader.borrow_mut();
         let leader = &mut *leader;
         let is_known = leader.advisory.numbers.contains_key(&session.id);
+
+        // Refuse a delayed request.
         if !leader.advisory.accept(session.id, body.number)? {
             return Err(ReplicaError::Refused("a later request of the session came first".into()));
         }
+
+        // Cancel a wait for a lock that the session no longer requests.
         let wanted = body.change.as_ref().map(|change| &change.key);
         if leader.locks.awaited_by(session.id) != wanted {
             drop(leader.locks.stop_waiting(session.id));
@@ -209,6 +214,8 @@ impl Replica {
             // Without locks, the session continues in the new incarnation, which its node is about to begin.
             return Ok(if holds_none { AdvisoryResult::Waiting } else { AdvisoryResult::Lost });
         }
+
+        // Within one term, equal counts confirm the locks. A full list replaces the session's locks in the table.
         Ok(match &body.held {
             HeldLocks::Reported { term: known, count } => {
                 let holds = |key| leader.locks.mode_of(session.id, key) != LockMode::None;

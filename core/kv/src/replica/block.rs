@@ -58,7 +58,8 @@ impl Replica {
 
     pub(super) async fn read_block(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
         let term = self.protect(body).await?;
-        let (machine, ScanBody { span, at, .. }) = (&self.ports.machine, body);
+        let machine = &self.ports.machine;
+        let ScanBody { span, at, .. } = body;
         if !self.is_spilled(&span.start, *at) {
             let purges = machine.spills().purges;
             let request = ReadRequest::Block {

@@ -75,7 +75,8 @@ impl Replica {
 
     /// Records that no entry after `index` writes at or below a timestamp.
     pub fn note_closed(&self, at: Timestamp, index: u64) {
-        let (mut closed, applied) = (self.closed.get(), self.applied_index());
+        let mut closed = self.closed.get();
+        let applied = self.applied_index();
         if closed.next.1 <= applied {
             closed.reached = closed.reached.max(closed.next);
             closed.next = closed.next.max((at, index));
@@ -85,8 +86,8 @@ impl Replica {
 
     /// Returns the newest closed timestamp whose entries are applied.
     pub fn closed_timestamp(&self) -> Option<Timestamp> {
-        let (ClosedTimestamps { reached, next }, applied) =
-            (self.closed.get(), self.applied_index());
+        let ClosedTimestamps { reached, next } = self.closed.get();
+        let applied = self.applied_index();
         [next, reached].into_iter().find(|(_, index)| *index <= applied).map(|(at, _)| at)
     }
 
@@ -153,8 +154,8 @@ impl Replica {
         if !self.is_spilled(key, at) {
             return Ok(self.read_store(request).await?);
         }
-        let (reader, states) =
-            (BatchReader::of(TxnId::default()), self.ports.machine.spills().states().clone());
+        let reader = BatchReader::of(TxnId::default());
+        let states = self.ports.machine.spills().states().clone();
         let request = ReadRequest::Filtered(Box::new(FilteredRead { request, reader, states }));
         Ok(expect_filtered(self.read_store(request).await?).0)
     }

@@ -31,7 +31,7 @@ pub(super) struct DeadRanges(BTreeMap<Vec<u8>, DeadRange>);
 impl DeadRanges {
     /// Returns the start and the end of each span.
     pub(super) fn ends(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.0.iter().map(|(start, own)| (&start[..], &own.end[..]))
+        self.0.iter().map(|(start, range)| (&start[..], &range.end[..]))
     }
 
     /// Returns the span that contains a key. With `is_end`, that is the one which contains the keys just before it.
@@ -41,20 +41,20 @@ impl DeadRanges {
         self.0
             .range::<[u8], _>(up_to)
             .next_back()
-            .filter(|(_, own)| *key < *own.end || is_end && key == own.end)
+            .filter(|(_, range)| *key < *range.end || is_end && key == range.end)
     }
 
     /// Removes the keys from the start of a scan that have no row at `at`. The result may be empty.
     pub(super) fn trimmed(&self, mut span: Span, at: Timestamp, reverse: bool) -> Span {
-        while let Some((start, own)) =
+        while let Some((start, range)) =
             self.around(if reverse { &span.end.0 } else { &span.start.0 }, reverse)
-            && own.since <= at
+            && range.since <= at
             && !span.is_empty()
         {
             if reverse {
                 span.end = start.clone().into()
             } else {
-                span.start = own.end.clone().into()
+                span.start = range.end.clone().into()
             }
         }
         span
@@ -84,12 +84,12 @@ impl DeadRanges {
         if let Some((_, last)) = self.around(end, false) {
             self.0.insert(end.to_vec(), last.clone());
         }
-        while let Some((first, own)) =
+        while let Some((first, range)) =
             self.0.range_mut::<[u8], _>((Bound::Unbounded, Bound::Excluded(end))).next_back()
-            && *start < *own.end
+            && *start < *range.end
         {
             if **first < *start {
-                own.end = start.to_vec();
+                range.end = start.to_vec();
             } else {
                 let first = first.clone();
                 self.0.remove(&first);
@@ -102,18 +102,19 @@ impl DeadRanges {
         if rows.is_empty() || !rows.iter().all(|(_, version)| is_tombstone(&version.value)) {
             return;
         }
-        let (start, end) = (span.start.0.to_vec(), span.end.0.to_vec());
+        let start = span.start.0.to_vec();
+        let end = span.end.0.to_vec();
         let since = rows.iter().map(|(_, version)| version.timestamp).max().unwrap_or_default();
         self.remove(&start, &end);
         self.0.insert(start.clone(), DeadRange { end: end.clone(), since, tombstones: rows.len() });
         for (border, is_end) in [(start, true), (end, false)] {
             let next = |border: &Vec<u8>| {
                 self.around(border, is_end)
-                    .map(|(start, own)| if is_end { start } else { &own.end }.clone())
+                    .map(|(start, range)| if is_end { start } else { &range.end }.clone())
             };
             let is_small = self
                 .around(&border, is_end)
-                .is_some_and(|(_, own)| own.tombstones < knob::dead_range_tombstones_min());
+                .is_some_and(|(_, range)| range.tombstones < knob::dead_range_tombstones_min());
             let border = std::iter::successors(Some(border), next).nth(if is_small {
                 0
             } else {
@@ -131,7 +132,8 @@ impl DeadRanges {
         else {
             return;
         };
-        let (start, left) = (start.clone(), left.clone());
+        let start = start.clone();
+        let left = left.clone();
         if let Some(DeadRange { end, since, tombstones }) = self.0.remove(border) {
             self.0.insert(
                 start,
@@ -148,7 +150,7 @@ impl DeadRanges {
     fn limit(&mut self) {
         if knob::dead_ranges_max() < self.0.len() {
             let mut all: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
-            all.sort_by_key(|(_, own)| own.tombstones);
+            all.sort_by_key(|(_, range)| range.tombstones);
             self.0.extend(all.split_off(knob::dead_ranges_max() / 2));
         }
     }
@@ -166,11 +168,14 @@ mod tests {
 
     #[test]
     fn a_scan_skips_only_keys_that_were_deleted_before_it() {
-        let (mut rng, mut dead, mut deleted, mut skipped) =
-            (Rng::new(1), DeadRanges::default(), [None; 300], 0);
+        let mut rng = Rng::new(1);
+        let mut dead = DeadRanges::default();
+        let mut deleted = [None; 300];
+        let mut skipped = 0;
         for now in 1..5_000 {
             let first = rng.below(290);
-            let (numbers, revived) = (first..first + rng.between(1, 9), rng.below(600) as usize);
+            let numbers = first..first + rng.between(1, 9);
+            let revived = rng.below(600) as usize;
             let mut tombstone = |at: u64| {
                 (
                     key(at).0,
@@ -185,9 +190,10 @@ mod tests {
             };
             let rows: Vec<_> = numbers.clone().map(&mut tombstone).collect();
             dead.found(&Span { start: key(first), end: key(numbers.end) }, &rows);
-            deleted.iter_mut().skip(revived).take(1).for_each(|own| *own = None);
+            deleted.iter_mut().skip(revived).take(1).for_each(|deleted_at| *deleted_at = None);
             dead.revive(&key(revived as u64).0);
-            let (first, at) = (rng.below(250), now.saturating_sub(rng.below(200)));
+            let first = rng.below(250);
+            let at = now.saturating_sub(rng.below(200));
             let rest = dead.trimmed(
                 Span { start: key(first), end: key(first + 50) },
                 Timestamp(at),

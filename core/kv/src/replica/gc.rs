@@ -119,12 +119,16 @@ impl DeadVersions {
     /// Returns the counts for a further place. Those of dropped tables may remain, so a full map loses its less useful half.
     fn new_place(&self, places: &mut BTreeMap<(Family, u64), Place>) -> Place {
         if knob::gc_places_max() <= places.len() {
-            let rank = |own: &Place| (own.due.is_some(), own.newest);
+            let rank = |place: &Place| (place.due.is_some(), place.newest);
             let median = *Vec::from_iter(places.values().map(rank))
                 .select_nth_unstable((places.len() - 1) / 2)
                 .1;
-            let evicted = places.extract_if(.., |_, own| rank(own) <= median);
-            self.evicted.set(evicted.map(|own| own.1.newest).fold(self.evicted.get(), Ord::max));
+            let evicted = places.extract_if(.., |_, place| rank(place) <= median);
+            self.evicted.set(
+                evicted
+                    .map(|evicted_entry| evicted_entry.1.newest)
+                    .fold(self.evicted.get(), Ord::max),
+            );
             self.recent.take();
         }
         Place { newest: self.evicted.get(), ..Place::default() }
@@ -133,7 +137,8 @@ impl DeadVersions {
     /// Counts several writes to the table or index of a key.
     pub(super) fn written_many(&self, family: Family, key: &[u8], at: Timestamp, count: u64) {
         let Some(head) = key.first_chunk::<PLACE_BYTES>() else { return };
-        let (place, mut places) = ((family, u64::from_be_bytes(*head)), self.places.borrow_mut());
+        let place = (family, u64::from_be_bytes(*head));
+        let mut places = self.places.borrow_mut();
         if let Some(known) = places.get_mut(&place) {
             self.recent.borrow_mut().written(
                 place.1,
@@ -175,7 +180,8 @@ impl DeadVersions {
     /// Returns the next versions to remove, and resets their counts. Returns `None` if there is nothing to do at this
     /// threshold.
     pub fn next_task(&self, threshold: Timestamp) -> Option<Collection> {
-        let (mut places, dead_min) = (self.places.borrow_mut(), self.dead_min.get());
+        let mut places = self.places.borrow_mut();
+        let dead_min = self.dead_min.get();
         if let Some(family) = self.whole.borrow_mut().pop() {
             let cleaned = places.iter_mut().filter(|((of, _), _)| *of == family);
             cleaned.for_each(|(_, place)| place.cleaned(threshold, dead_min));
@@ -300,7 +306,8 @@ mod tests {
 
     #[test]
     fn a_new_table_is_cleaned_after_too_many_old_ones() {
-        let (versions, last) = (DeadVersions::default(), knob::gc_places_max() as u64 + 1);
+        let versions = DeadVersions::default();
+        let last = knob::gc_places_max() as u64 + 1;
         (1..=last).for_each(|n| versions.written(Family::Data, &n.to_be_bytes(), Timestamp(n)));
         let is_written =
             |at| versions.is_written_after(Family::Data, &2_u64.to_be_bytes(), Timestamp(at));

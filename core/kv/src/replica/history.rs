@@ -21,7 +21,8 @@ pub const KEPT_HISTORY: Key = Key(Bytes::from_static(&[0, 0, 0, 19, 0, 0, 0, 0, 
 impl Replica {
     pub(super) async fn history(&self, body: &HistoryBody) -> Result<ShardResponse, ReplicaError> {
         let HistoryBody { family, ref span, after, up_to, includes_older } = *body;
-        let (term, all) = (self.enter().await?, HistoryBody::all_tables());
+        let term = self.enter().await?;
+        let all = HistoryBody::all_tables();
         self.admit_read(term, ReadTarget::Span(&all), up_to, TxnId::default()).await?;
         self.leader.borrow_mut().tscache.raise_span(&all, up_to, None);
         self.wait_for_span(term, &all, up_to).await?;
@@ -42,7 +43,9 @@ impl Replica {
     /// Returns the timestamp of [`KEPT_HISTORY`], or the highest one without that row.
     pub(super) async fn kept_history(&self, term: u64) -> Result<Timestamp, ReplicaError> {
         let commits = self.ports.machine.commits();
-        if let Some((_, kept)) = self.leader.borrow().reports.kept.filter(|own| own.0 == commits) {
+        if let Some((_, kept)) =
+            self.leader.borrow().reports.kept.filter(|cached| cached.0 == commits)
+        {
             return Ok(kept);
         }
         let found = self
@@ -50,7 +53,9 @@ impl Replica {
             .await?
             .pop()
             .flatten();
-        let bytes = found.and_then(|own| version::split(&own.value).ok()?.1.try_into().ok());
+        let bytes = found.and_then(|stored_version| {
+            version::split(&stored_version.value).ok()?.1.try_into().ok()
+        });
         let kept = bytes.map(u64::from_be_bytes).map_or(Timestamp::MAX, Timestamp);
         self.leader.borrow_mut().reports.kept = Some((commits, kept));
         Ok(kept)

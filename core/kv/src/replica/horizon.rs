@@ -117,13 +117,15 @@ impl Replica {
     }
 
     fn reported_horizon(&self, body: &HorizonBody) -> Result<Horizon, ReplicaError> {
-        let (now, nodes) = (self.ports.clock.now(), self.gateways());
+        let now = self.ports.clock.now();
+        let nodes = self.gateways();
         let leader = &mut *self.leader.borrow_mut();
         let Some(oracle) = &mut leader.oracle else { return Err(ReplicaError::NotReady) };
         if nodes.contains(&body.node) {
             leader.reports.add(body.node, body.read_above, now.mono);
         }
-        let (reports, liveness) = (&leader.reports, &leader.liveness);
+        let reports = &leader.reports;
+        let liveness = &leader.liveness;
         let of = |node: &NodeId| match (liveness.is_silent(*node), reports.by_node.get(node)) {
             (Some(true), _) => Reported::Dead,
             (_, Some(at)) => Reported::Above(*at),
@@ -204,7 +206,8 @@ mod tests {
 
     #[test]
     fn reports_never_fall_and_are_complete_after_a_while() {
-        let (node, mut reports) = (NodeId::machine(1), Reports::default());
+        let node = NodeId::machine(1);
+        let mut reports = Reports::default();
         assert!(!reports.are_complete(Mono(u64::MAX)));
         reports.add(node, Timestamp(9), Mono(5));
         reports.add(node, Timestamp(0), Mono(6));

@@ -45,7 +45,8 @@ impl Replica {
     /// Returns the kinds of state that an idle replica does not have, and whether this one has each.
     pub fn leftovers(&self) -> [(&'static str, bool); 5] {
         let machine = &self.ports.machine;
-        let has_spills = machine.spills().unfinished().any(|it| it.phase != SpillPhase::Detached);
+        let has_spills =
+            machine.spills().unfinished().any(|record| record.phase != SpillPhase::Detached);
         [
             ("latches", !self.latches.is_empty()),
             ("proposals", !self.proposer.borrow().is_idle()),

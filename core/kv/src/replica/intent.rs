@@ -141,7 +141,8 @@ impl Intents {
     /// Returns the records for the merge of two shards. A transaction that one of them has not settled is unsettled. Both may
     /// have inherited the same part.
     pub fn union(&self, other: &Self) -> Vec<(Timestamp, Rc<PreparedPart>)> {
-        let (mut parts, mut committed) = (BTreeMap::new(), BTreeMap::new());
+        let mut parts = BTreeMap::new();
+        let mut committed = BTreeMap::new();
         for (at, unsettled) in self.transactions.iter().chain(&other.transactions) {
             parts.extend(unsettled.parts.iter().map(|part| ((*at, part.piece), Rc::clone(part))));
         }
@@ -200,7 +201,8 @@ mod tests {
         let key = |n: u8| Key::from(vec![n]);
         let prepared = |keys: &[u8]| {
             let keys = keys.iter().map(|n| (false, key(*n))).collect();
-            let (txn, participants) = (TxnId::default(), Vec::new());
+            let txn = TxnId::default();
+            let participants = Vec::new();
             Rc::new(PreparedPart { txn, piece: 0, participants, keys, committed: false })
         };
         let mut intents = Intents::default();

@@ -182,7 +182,8 @@ mod tests {
     fn readers_wait_for_commits_at_or_below_their_timestamp() {
         let latches = Latches::default();
         let guard = latches.try_acquire(vec![key("b")]).unwrap();
-        let (b, span) = (key("b"), Span { start: key("a"), end: key("c") });
+        let b = key("b");
+        let span = Span { start: key("a"), end: key("c") };
         let at = |at| {
             let point = latches.decided([&b].into_iter(), Timestamp(at)).is_some();
             assert_eq!(point, latches.decided_in(&span, Timestamp(at)).is_some());

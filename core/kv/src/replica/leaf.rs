@@ -58,7 +58,8 @@ impl Leaf {
     /// Builds a leaf from the result of a scan in either direction. The result may contain tombstones.
     pub(super) fn of(end: Bytes, found: &[(Bytes, Version)]) -> Self {
         let mut leaf = Self { end, ..Self::default() };
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for (key, version) in found {
             if is_tombstone(&version.value) {
                 leaf.gone = leaf.gone.max(version.timestamp);
@@ -94,7 +95,8 @@ impl Leaf {
 
     /// Returns the number of rows before a key.
     pub(super) fn position(&self, key: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.rows.len());
+        let mut low = 0;
+        let mut high = self.rows.len();
         while low < high {
             let middle = low.midpoint(high);
             if self.row(middle).key < key {

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_silent_node_is_reported_once_for_each_incarnation() {
-        let (node, second) = (NodeId::machine(1), 1_000_000_000);
+        let node = NodeId::machine(1);
+        let second = 1_000_000_000;
         let mut liveness = Liveness::default();
         liveness.hear(node, Incarnation(2), Mono(0));
         assert!(liveness.judge(Mono(second - 1), None).is_empty());
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_watched_node_that_never_sent_a_heartbeat_is_reported() {
-        let (silent, last_heartbeat) = (NodeId::machine(1), NodeId::machine(2));
+        let silent = NodeId::machine(1);
+        let last_heartbeat = NodeId::machine(2);
         let mut liveness = Liveness::default();
         liveness.hear(last_heartbeat, Incarnation(9), Mono(5));
         liveness.expect(silent, Incarnation(4), Mono(10), Mono(10));
@@ -119,7 +121,9 @@ mod tests {
 
     #[test]
     fn silence_before_an_election_counts_at_most_for_half() {
-        let (stopped, fresh, ms) = (NodeId::machine(1), NodeId::machine(2), 1_000_000);
+        let stopped = NodeId::machine(1);
+        let fresh = NodeId::machine(2);
+        let ms = 1_000_000;
         let mut liveness = Liveness::default();
         liveness.expect(stopped, Incarnation(1), Mono(0), Mono(9_000 * ms));
         liveness.expect(fresh, Incarnation(1), Mono(8_900 * ms), Mono(9_000 * ms));

@@ -402,8 +402,8 @@ impl LockTable {
     pub fn is_held_by_other(&self, key: &Key, txn: TxnId) -> bool {
         let Some(entry) = self.locks.get(key) else { return false };
         // An UPDATE has already locked its rows, in the mode that its changes need.
-        let own = entry.holder(txn).map_or(LockMode::None, |holder| holder.mode);
-        !own.covers(LockMode::NoKeyExclusive) && !entry.admits(txn, LockMode::Exclusive)
+        let held_mode = entry.holder(txn).map_or(LockMode::None, |holder| holder.mode);
+        !held_mode.covers(LockMode::NoKeyExclusive) && !entry.admits(txn, LockMode::Exclusive)
     }
 
     /// Whether a transaction still holds the lock with this token.

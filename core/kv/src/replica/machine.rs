@@ -236,7 +236,8 @@ impl Machine {
             assert!(next, "{} applied {:?} twice", self.shard, entry.position);
             applied.position = Some(entry.position);
             if let ApplyPayload::Membership(membership) = &entry.payload {
-                let (position, membership) = (Some(entry.position), membership.clone());
+                let position = Some(entry.position);
+                let membership = membership.clone();
                 applied.membership = StoredMembership { position, membership };
                 batch.put(Family::Meta, MEMBERSHIP, applied.membership.to_bytes());
             }
@@ -498,7 +499,8 @@ mod tests {
     #[test]
     fn a_restart_loads_the_applied_state() {
         let first = machine();
-        let (txn, other) = (TxnId { number: 1, ..TxnId::default() }, TxnId::default());
+        let txn = TxnId { number: 1, ..TxnId::default() };
+        let other = TxnId::default();
         let table = TableId(100);
         let place = |version, txn| Part::PlaceFence { table, version, txn };
         let mut packer = LoadPacker::new(Timestamp(1));

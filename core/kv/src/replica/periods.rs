@@ -174,6 +174,7 @@ impl ClockHistory {
 
     /// Returns the periods that have a clock, without those between a large step and a later step that undoes it.
     fn reliable_periods(&self, now: Timestamp) -> Vec<DatedPeriod> {
+        // Compute the first and the last clock reading of each period.
         let date = |(index, period): (usize, &ClockPeriod)| {
             let end_of = |next: &ClockPeriod| {
                 period.physical_ms + next.uptime_ms.saturating_sub(period.uptime_ms)
@@ -188,9 +189,13 @@ impl ClockHistory {
             })
         };
         let mut periods = Vec::from_iter(self.0.iter().enumerate().filter_map(date));
+
+        // A step is the jump of the clock from the end of one period to the start of the next.
         let step =
             |pair: &[DatedPeriod]| pair[1].first_ms.cast_signed() - pair[0].last_ms.cast_signed();
         let mut steps = Vec::from_iter(periods.windows(2).map(step));
+
+        // From the newest step back: if a large step about cancels an earlier one, drop the periods between the two.
         while let Some(later_ms) = steps.pop() {
             let is_undone = |earlier_ms: &i64| (earlier_ms + later_ms).abs() <= later_ms.abs() / 2;
             if LARGE_STEP_MS <= later_ms.unsigned_abs()

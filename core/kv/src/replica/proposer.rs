@@ -77,7 +77,7 @@ impl Proposer {
 
     /// Whether a part is not due, although no request waits to propose it.
     fn has_forgotten_part(&self) -> bool {
-        let mut senders = self.queue.iter().filter_map(|own| own.tail.sender.as_ref());
+        let mut senders = self.queue.iter().filter_map(|proposal| proposal.tail.sender.as_ref());
         !self.is_due && senders.any(|sender| sender.is_closed())
     }
 
@@ -88,7 +88,9 @@ impl Proposer {
             return None;
         }
         let term = self.queue.front()?.term;
-        let (mut parts, mut tails, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut tails = Vec::new();
+        let mut bytes = 0;
         while let Some(next) = self.queue.front() {
             let size = next.part.size();
             let full = knob::entry_parts_max() <= parts.len()

@@ -83,7 +83,8 @@ impl<'a> Piece<'a> {
 
     /// Returns copies of the rows. They share one block of memory.
     pub fn to_rows(&self) -> Vec<(Bytes, Version)> {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for row in self.rows() {
             count += 1;
             bytes += row.key.len() + row.value.len();
@@ -94,11 +95,13 @@ impl<'a> Piece<'a> {
             block.extend_from_slice(row.value);
         }
         let block = Bytes::from(block);
-        let (mut start, mut rows) = (0, Vec::with_capacity(count));
+        let mut start = 0;
+        let mut rows = Vec::with_capacity(count);
         for row in self.rows() {
             let middle = start + row.key.len();
             let end = middle + row.value.len();
-            let (key, value) = (block.slice(start..middle), block.slice(middle..end));
+            let key = block.slice(start..middle);
+            let value = block.slice(middle..end);
             rows.push((key, Version { timestamp: row.at, value }));
             start = end;
         }
@@ -158,11 +161,14 @@ impl Ranges {
     }
 
     fn forward(&self, span: &Span, at: Timestamp, rows_max: usize) -> Option<Piece<'_>> {
-        let (start, end) = (&*span.start.0, &*span.end.0);
+        let start = &*span.start.0;
+        let end = &*span.end.0;
         let (first, _) = self.covering(start)?;
         let from = (Bound::Included(first), Bound::Unbounded);
         let mut leaves = self.leaves.range::<[u8], _>(from);
-        let (mut piece, mut known, mut left) = (Piece::new(false), start, rows_max);
+        let mut piece = Piece::new(false);
+        let mut known = start;
+        let mut left = rows_max;
         loop {
             // All rows up to `known` are in the piece. The scan goes on if the next leaf begins there.
             let next = leaves.next().filter(|(first, _)| 0 < left && &***first <= known);
@@ -187,10 +193,13 @@ impl Ranges {
     }
 
     fn backward(&self, span: &Span, at: Timestamp, rows_max: usize) -> Option<Piece<'_>> {
-        let (start, end) = (&*span.start.0, &*span.end.0);
+        let start = &*span.start.0;
+        let end = &*span.end.0;
         let before = (Bound::Unbounded, Bound::Excluded(end));
         let mut leaves = self.leaves.range::<[u8], _>(before);
-        let (mut piece, mut known, mut left) = (Piece::new(true), end, rows_max);
+        let mut piece = Piece::new(true);
+        let mut known = end;
+        let mut left = rows_max;
         loop {
             let next = leaves.next_back().filter(|(_, leaf)| 0 < left && known <= &*leaf.end);
             let Some((first, leaf)) = next else {
@@ -282,7 +291,8 @@ impl Ranges {
         if knob::range_rows_max() < rows.len() || rows.iter().any(is_long) {
             return;
         }
-        let (start, end) = (&*span.start.0, &*span.end.0);
+        let start = &*span.start.0;
+        let end = &*span.end.0;
         self.cut(start);
         self.cut(end);
         while let Some(known) = self.first_from(start).filter(|known| &**known < end) {
@@ -317,7 +327,8 @@ impl Ranges {
         if &*left.end != key || place_of(start) != place_of(key) {
             return;
         }
-        let (start, both) = (start.clone(), left.joined(right));
+        let start = start.clone();
+        let both = left.joined(right);
         self.take(&start);
         self.take(key);
         self.add(start, both);

@@ -117,6 +117,8 @@ impl Replica {
         self.check_age(body.at).ok()?;
         let locking = body.lock != LockMode::None;
         let at = if locking { Timestamp::MAX } else { body.at };
+
+        // Leave the request to `get` if the cache is off, or if another write could make the read wait or fail.
         if self.config.row_cache_bytes == 0
             || self.latched([key], at).is_some()
             || self.is_reserved(ReadTarget::Key(key), body.at, body.txn.id)
@@ -127,6 +129,8 @@ impl Replica {
         {
             return None;
         }
+
+        // Read the version from the row cache. If it is too new and the row may have moved, `get` must follow it.
         let version = self.ports.machine.newest().borrow().version(key, at)?;
         if version.as_ref().is_some_and(|version| body.at < version.timestamp)
             && self.may_have_moves(&body.keys, body.at)
@@ -135,6 +139,8 @@ impl Replica {
         }
         let mut tokens = Vec::new();
         let mut leader = self.leader.borrow_mut();
+
+        // Take the lock only if it is free now.
         if locking {
             self.check_fence_of(&leader, body.index_ref).ok()?;
             let now = self.ports.clock.now().mono;
@@ -145,6 +151,8 @@ impl Replica {
                 Err(error) => return Some(Err(error)),
             }
         }
+
+        // Record the read, so that no other transaction commits the key below it.
         leader.tscache.raise(key, body.at, Some(body.txn.id));
         Some(Ok(ShardResponse::Versions { versions: vec![version.map(stored)], tokens }))
     }
@@ -196,7 +204,8 @@ impl Replica {
         at: Timestamp,
         fills_cache: bool,
     ) -> Result<Vec<Option<Version>>, ReplicaError> {
-        let (is_spilled, cache) = (self.are_spilled(keys, at), self.ports.machine.newest());
+        let is_spilled = self.are_spilled(keys, at);
+        let cache = self.ports.machine.newest();
         let cached = |key| {
             (!is_spilled && 0 < self.config.row_cache_bytes)
                 .then(|| cache.borrow().version(key, at))?
@@ -512,6 +521,8 @@ impl Replica {
             Acquired::Granted(token) => return Ok(token),
             Acquired::Queued(answer) => answer,
         };
+
+        // Wait in the queue of the lock. After a timeout, release the locks of blockers that are no longer reported.
         let until = now + wait.duration();
         let waited = self.ports.clock.timeout_at(until, answer).await.ok();
         if waited.is_none() {
@@ -526,6 +537,7 @@ impl Replica {
                 Ok(token)
             }
             Some(Err(_)) => Err(self.not_leader()),
+            // After a slice, the transaction keeps its place in the queue for its next request.
             None if matches!(wait, Wait::Slice { .. }) => Err(ReplicaError::StillWaiting),
             None => {
                 self.leader.borrow_mut().locks.stop_waiting(txn.id);

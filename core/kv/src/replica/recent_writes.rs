@@ -45,7 +45,7 @@ impl RecentWrites {
     /// Keeps only the newer half of the keys of the followed tables.
     #[cold]
     fn shrink(&mut self) {
-        self.tables.retain(|_, own| std::mem::take(&mut own.is_followed));
+        self.tables.retain(|_, table_writes| std::mem::take(&mut table_writes.is_followed));
         self.bytes = self.tables.len() * ENTRY_BYTES;
         for TableWrites { from, keys, .. } in self.tables.values_mut() {
             let mut times = Vec::from_iter(keys.values().copied());
@@ -63,16 +63,16 @@ impl RecentWrites {
         newest: Timestamp,
         since: Option<Timestamp>,
     ) -> (Timestamp, Vec<(Key, Timestamp)>) {
-        let own = self.tables.entry(table).or_insert_with(|| {
+        let table_writes = self.tables.entry(table).or_insert_with(|| {
             self.bytes += ENTRY_BYTES;
             TableWrites { from: newest, ..TableWrites::default() }
         });
-        own.is_followed |= since.is_some();
+        table_writes.is_followed |= since.is_some();
         if Some(newest) < since {
-            return (own.from, Vec::new());
+            return (table_writes.from, Vec::new());
         }
-        let keys = own.keys.iter().filter(|(_, at)| since <= Some(**at));
-        (own.from, keys.map(|(key, at)| (key.clone(), *at)).collect())
+        let keys = table_writes.keys.iter().filter(|(_, at)| since <= Some(**at));
+        (table_writes.from, keys.map(|(key, at)| (key.clone(), *at)).collect())
     }
 }
 

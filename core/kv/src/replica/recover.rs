@@ -94,6 +94,7 @@ impl Replica {
                     leader.reports_due.clear();
                     return;
                 }
+                // Find the prepared transactions whose report is overdue, or whose coordinator's incarnation has ended.
                 leader.reports_due.retain(|txn, _| prepared.iter().any(|(_, other)| other == txn));
                 for (at, txn) in prepared {
                     let due = leader
@@ -106,17 +107,21 @@ impl Replica {
                     }
                 }
             }
+            // Recover each one in its own task.
             for at in late {
-                let (me, recovering) = (Rc::clone(&self), Rc::clone(&recovering));
+                let me = Rc::clone(&self);
+                let recovering = Rc::clone(&recovering);
                 self.ports.clock.spawn_detached(async move {
                     me.recover(term, at).await;
                     recovering.borrow_mut().remove(&at);
                 });
             }
+            // From time to time, remove the records of committed transactions that are settled everywhere.
             let clean_at = self.leader.borrow().clean_at;
             if clean_at <= now && !is_cleaning.replace(true) {
                 self.leader.borrow_mut().clean_at = now + knob::outcome_clean_every();
-                let (me, is_cleaning) = (Rc::clone(&self), Rc::clone(&is_cleaning));
+                let me = Rc::clone(&self);
+                let is_cleaning = Rc::clone(&is_cleaning);
                 self.ports.clock.spawn_detached(async move {
                     me.clean_committed(term).await;
                     is_cleaning.set(false);

@@ -52,7 +52,9 @@ impl Replica {
             return Ok((false, None));
         }
         let versions_max = knob::versions_read_max();
-        let (family, span, after) = (family_of(read.index_ref.index), read.span.clone(), read.from);
+        let family = family_of(read.index_ref.index);
+        let span = read.span.clone();
+        let after = read.from;
         let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
         let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {
             true => {
@@ -62,14 +64,16 @@ impl Replica {
         };
         let (found, resume) = expect_changed(reply);
         // The reads of PREPARE TRANSACTION must stay valid until an unknown time.
-        let is_guarded =
-            || self.ports.machine.spills().record(txn).is_some_and(|own| own.guards.is_some());
+        let is_guarded = || {
+            self.ports.machine.spills().record(txn).is_some_and(|record| record.guards.is_some())
+        };
         Ok((found.is_some() || (has_skipped && is_guarded()), resume))
     }
 
     /// Whether it is certain without a search that no other transaction has written to the table or index of a read since.
     fn is_unwritten(&self, txn: TxnId, read: &RefreshSpan) -> bool {
-        let (machine, key) = (&self.ports.machine, &read.span.start);
+        let machine = &self.ports.machine;
+        let key = &read.span.start;
         self.leader.borrow().began <= read.from
             && !machine.dead_versions().is_written_after(
                 family_of(read.index_ref.index),

@@ -185,7 +185,8 @@ impl Replica {
 
     /// Delays a batch of a large write while the store has a backlog. Otherwise the store would stop all writes.
     pub(super) async fn throttle(&self, bytes: usize) {
-        let (clock, full) = (&self.ports.clock, knob::throttle_full_bytes());
+        let clock = &self.ports.clock;
+        let full = knob::throttle_full_bytes();
         let until = clock.now().mono + knob::throttle_max() * bytes.min(full) as u32 / full as u32;
         while clock.now().mono < until && self.is_backlogged.get().is_some_and(|is_so| is_so()) {
             clock.sleep_until(until.min(clock.now().mono + knob::leader_retry_pause())).await;
@@ -251,8 +252,8 @@ impl Replica {
                 Ok(self.unless_lost(body.txn, Box::pin(self.read_block(body)).await?))
             }
             RequestBody::WrittenKeys(body) => Box::pin(self.written_keys(body, None)).await,
-            RequestBody::WrittenSince(own) => {
-                Box::pin(self.written_keys(&own.0, Some(own.1))).await
+            RequestBody::WrittenSince(arguments) => {
+                Box::pin(self.written_keys(&arguments.0, Some(arguments.1))).await
             }
             RequestBody::History(body) => Box::pin(self.history(body)).await,
             RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,

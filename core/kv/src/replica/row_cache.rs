@@ -107,7 +107,8 @@ impl Newest {
         self.ranges.resize(bytes_max / 2);
         // A generation may exceed its limit by one entry.
         let bytes_max = 2 * (self.generation_bytes() + ENTRY_BYTES + knob::cache_value_bytes_max());
-        let large = self.parts.iter_mut().filter(|it| bytes_max < it.young_bytes + it.old_bytes);
+        let large =
+            self.parts.iter_mut().filter(|part| bytes_max < part.young_bytes + part.old_bytes);
         for part in large.take(knob::cache_shrunk_parts_max()) {
             part.age();
             self.evictions += 1;

@@ -166,6 +166,8 @@ impl Sequencer {
         if self.is_opening(now) {
             return;
         }
+
+        // End the reservations that have expired.
         while let Some(entry) = self.reserved.first_entry()
             && entry.get().1 <= now
         {
@@ -176,6 +178,8 @@ impl Sequencer {
             self.waiting_bytes += lost.bytes();
             self.waiting.insert(at, lost);
         }
+
+        // Release the batches that come before the first open reservation, and wake the readers.
         let open = self.reserved.first_key_value().map(|(at, _)| *at);
         let before = self.last_released;
         while let Some(entry) = self.waiting.first_entry()
@@ -190,6 +194,8 @@ impl Sequencer {
         if before < self.last_released {
             std::mem::take(&mut self.news).set();
         }
+
+        // Drop the oldest released batches when they exceed their age or the memory limit.
         while let Some((since, batch)) = self.released.front()
             && (knob::notify_kept() <= now.since(*since)
                 || knob::notify_kept_bytes_max() < self.released_bytes)
@@ -203,7 +209,8 @@ impl Sequencer {
     /// Returns the released notifications after a position.
     fn after(&self, term: u64, after: Timestamp) -> NotificationNews {
         let first = self.released.partition_point(|(_, batch)| batch.at <= after);
-        let (mut bytes, mut batches) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut batches = Vec::new();
         for (_, batch) in self.released.range(first..) {
             bytes += batch.bytes();
             if knob::notify_response_bytes_max() < bytes && !batches.is_empty() {

@@ -170,6 +170,8 @@ impl Replica {
             return Err(ReplicaError::Refused("invalid number of timestamps".to_owned()));
         }
         let term = self.enter().await?;
+
+        // After an idle time, raise the oracle's limit first, so that the timestamps are close to the clock.
         let now = self.ports.clock.now().mono;
         let limit =
             self.leader.borrow().oracle.as_ref().and_then(|oracle| oracle.limit_after_pause(now));
@@ -177,6 +179,7 @@ impl Replica {
             self.extend(term, limit).wait().await;
         }
         loop {
+            // Confirm the leadership before each attempt, because only the current leader may grant timestamps.
             let term = self.enter().await?;
             self.confirm(term).await?;
             let now = self.ports.clock.now();
@@ -195,6 +198,7 @@ impl Replica {
                     let catalog_version = self.catalog_version();
                     return Ok(ShardResponse::Granted(Grant { first, catalog_version }));
                 }
+                // The timestamps would exceed the replicated limit. Raise it and try again.
                 Granting::Extend(limit) => {
                     self.extend(term, limit).wait().await;
                     if self.ports.machine.oracle_limit() < limit {

@@ -305,7 +305,8 @@ impl Consensus for SimGroup {
         let number = self.next.replace(self.next.get() + 1);
         let (sender, answer) = oneshot::channel();
         self.log.borrow_mut().push_back(InFlight { number, term, command, sender });
-        let (me, lag) = (self.me.clone(), self.sim.lag());
+        let me = self.me.clone();
+        let lag = self.sim.lag();
         self.sim.start(async move {
             lag.await;
             if let Some(me) = me.upgrade() {
@@ -316,7 +317,9 @@ impl Consensus for SimGroup {
     }
 
     fn read_index(&self) -> LocalBoxFuture<'static, Result<(), ReadError>> {
-        let (term, lag, me) = (self.term.get(), self.sim.lag(), self.me.clone());
+        let term = self.term.get();
+        let lag = self.sim.lag();
+        let me = self.me.clone();
         Box::pin(async move {
             lag.await;
             match me.upgrade() {

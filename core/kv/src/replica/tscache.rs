@@ -246,7 +246,8 @@ impl TsCache {
 fn join_with_previous(list: &mut [SpanReads], at: usize) -> bool {
     let Some(before) = at.checked_sub(1) else { return false };
     let (left, right) = list.split_at_mut(at);
-    let (left, right) = (&mut left[before], &right[0]);
+    let left = &mut left[before];
+    let right = &right[0];
     let goes_on = left.reads == right.reads && left.span.end == right.span.start;
     if left.number != SETTLED || !goes_on {
         return false;

@@ -90,6 +90,8 @@ enum Met {
 impl Replica {
     pub(super) async fn commit(&self, body: &CommitBody) -> Result<ShardResponse, ReplicaError> {
         check_sizes(body)?;
+
+        // The commit of a spilled transaction writes a marker. All its marker keys are latched too.
         let spilled = Marker::of(&body.writes[0].key).map(|(txn, _)| txn);
         let markers = spilled.map_or_else(Vec::new, |txn| Marker::keys(txn).to_vec());
         let keys = || markers.iter().chain(body.writes.iter().map(|write| &write.key));
@@ -98,6 +100,7 @@ impl Replica {
             for write in &body.writes {
                 self.check_fence(write.index_ref)?;
             }
+            // Wait for conflicting locks, then latch the keys. After a wait for a latch or an intent, start again.
             self.wait_for_locks(term, body).await?;
             let latch = match self.latches.try_acquire(keys().cloned().collect()) {
                 Ok(latch) => latch,
@@ -119,17 +122,20 @@ impl Replica {
                     continue;
                 }
             }
+            // Read the newest versions. A repeated request gets the outcome of the attempt that has succeeded.
             let (newest, pending) = self.newest_versions(term, body, false).await?;
             if let Some(at) = self.committed_before(term, body, newest[0]).await? {
                 crate::mark!(CommitRepeated, self.shard(), body.txn.id.node);
                 return Ok(ShardResponse::Commit(CommitOutcome::Done(at)));
             }
             self.still(term)?;
+            // If another spilled transaction has written one of the keys, wait for it without the latch.
             if let Some(owner) = pending {
                 drop(latch);
                 Box::pin(self.await_spill(term, body.txn, owner, body.wait)).await?;
                 continue;
             }
+            // Validate the commit and propose it. The latch excludes other writers meanwhile.
             if let Some(txn) = spilled {
                 crate::mark!(MarkerChecked, self.shard(), txn.node);
                 self.leader.borrow_mut().tscache.reservations.release(txn);
@@ -154,7 +160,9 @@ impl Replica {
         self.protect_locked(body);
         latch.decide(body.at);
         self.note_catalog_change(body);
-        let (txn, at, client) = (body.txn.id, body.at, body.client);
+        let txn = body.txn.id;
+        let at = body.at;
+        let client = body.client;
         let writes = written(&body.writes);
         if body.participants.is_empty() {
             self.leader.borrow_mut().tscache.reservations.release(txn);
@@ -270,7 +278,8 @@ impl Replica {
         body: &CommitBody,
     ) -> Result<(Vec<NewestVersion>, Option<TxnId>), ReplicaError> {
         let all = places_and_keys(body);
-        let (mut found, mut pending) = (vec![NewestVersion::default(); all.len()], None);
+        let mut found = vec![NewestVersion::default(); all.len()];
+        let mut pending = None;
         for family in [Family::Data, Family::Index] {
             // A row without a requirement has a generated key, or replaces a version of the same transaction.
             let is_needed = |at: &usize| {
@@ -299,7 +308,8 @@ impl Replica {
         let all = places_and_keys(body);
         let mut found = vec![NewestVersion::default(); all.len()];
         for family in [Family::Data, Family::Index] {
-            let (mut missing, mut keys) = (Vec::new(), Vec::new());
+            let mut missing = Vec::new();
+            let mut keys = Vec::new();
             let stamp = {
                 let cache = self.ports.machine.newest().borrow();
                 for (at, (index_ref, key)) in all.iter().enumerate() {
@@ -432,7 +442,9 @@ impl Replica {
         if let Some(outcome) = self.check_expectations(body, newest)? {
             return Ok(Some(outcome));
         }
-        let (leader, txn, at) = (self.leader.borrow(), body.txn.id, body.at);
+        let leader = self.leader.borrow();
+        let txn = body.txn.id;
+        let at = body.at;
         let mut floor = at.max(leader.commit_floor());
         for (write, newest) in body.writes.iter().zip(newest) {
             let read = leader.tscache.newest_read(&write.key, txn);

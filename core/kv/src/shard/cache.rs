@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn only_the_cached_leader_is_removed() {
-        let (one, two) = (NodeId::machine(1), NodeId::machine(2));
+        let one = NodeId::machine(1);
+        let two = NodeId::machine(2);
         let cache = ShardCache::new(ShardMap::initial(1, &[one, two]));
         cache.set_leader(ShardId(1), two);
         cache.forget_leader(ShardId(1), one);

@@ -99,7 +99,8 @@ impl ShardMap {
     /// Replaces shards by their children, which get the replicas of the first one. Returns `false` and does nothing unless
     /// the parents are neighbours in the map, and the children divide their hashes.
     pub fn replace(&mut self, succession: Succession) -> bool {
-        let (parents, children) = (succession.parents(), succession.children());
+        let parents = succession.parents();
+        let children = succession.children();
         let Some(at) = self.shards.iter().position(|shard| shard.id == parents[0].0) else {
             return false;
         };
@@ -159,7 +160,8 @@ impl ShardMap {
     /// Returns the shards that descend from a retired one, in the order of the map. They have its rows and its state of
     /// transactions. After a merge and a split, some of them may have none of its hashes.
     pub fn descendants(&self, id: ShardId) -> Intervals {
-        let (mut open, mut found) = (vec![id], BTreeSet::new());
+        let mut open = vec![id];
+        let mut found = BTreeSet::new();
         while let Some(parent) = open.pop() {
             let children = self.retired.get(&parent).into_iter().flat_map(Succession::children);
             open.extend(children.map(|(child, _)| child).filter(|child| found.insert(*child)));
@@ -230,7 +232,8 @@ mod tests {
                 assert_eq!(map.route(index_ref(100), Route::Hash(hash))[..], [owners[0].id]);
                 owned[owners[0].id.0 as usize] += 1;
             }
-            let (least, most) = (owned[1..].iter().min(), owned[1..].iter().max());
+            let least = owned[1..].iter().min();
+            let most = owned[1..].iter().max();
             assert!(most.unwrap() - least.unwrap() <= 1, "{owned:?}");
         }
     }

@@ -154,13 +154,14 @@ impl<'a> Planner<'a> {
         if shard == SYSTEM_SHARD {
             return;
         }
-        let (record, weight) = (&self.topology.shards[&shard], self.reports.weight(shard));
+        let record = &self.topology.shards[&shard];
+        let weight = self.reports.weight(shard);
         // A shard without a majority cannot move, and must not keep others from moving.
         let can_move = record.has_majority(|node| self.reports.is_live(node));
         let settled = record.settled.all();
         for node in record.target().all() {
-            let (load, arrivals) =
-                (self.loads.entry(node).or_default(), self.arrivals.entry(node).or_default());
+            let load = self.loads.entry(node).or_default();
+            let arrivals = self.arrivals.entry(node).or_default();
             let arrives = usize::from(can_move && !settled.contains(&node));
             (*load, *arrivals) = match is_added {
                 true => (load.saturating_add(weight), *arrivals + arrives),
@@ -213,10 +214,13 @@ impl<'a> Planner<'a> {
     /// Returns the replicas with which a shard has its number of voters on nodes that stay.
     fn repaired(&self, shard: ShardId) -> Replicas {
         let record = self.record(shard);
-        let (old, holders) = (record.target(), record.holders());
+        let old = record.target();
+        let holders = record.holders();
         let mut voters = old.voters.clone();
         voters.retain(|node| self.stays(record, *node));
         let mut spare = &self.open - &voters;
+
+        // Compute the number of voters. The system shard gets more of them if there are enough nodes.
         let reachable = voters.len() + spare.len();
         let factor = match usize::from(self.topology.factor) {
             factor @ 3.. if shard == SYSTEM_SHARD && SYSTEM_VOTERS <= reachable => {
@@ -230,6 +234,8 @@ impl<'a> Planner<'a> {
             true => factor,
             false => record.settled.voters.len().max(odd).min(factor),
         };
+
+        // Add voters. Prefer an unused zone, then a node with a replica, then an idle node, then a low load.
         while voters.len() < count
             && let Some(best) = spare.iter().copied().min_by_key(|node| {
                 let is_new = !holders.contains(node);
@@ -239,9 +245,13 @@ impl<'a> Planner<'a> {
         {
             voters.extend(spare.take(&best));
         }
+
+        // If there are still too few, keep voters that should leave, live ones first.
         let mut going = Vec::from_iter(&record.settled.voters - &voters);
         going.sort_by_key(|node| !self.reports.is_live(*node));
         voters.extend(going.into_iter().take(count.saturating_sub(voters.len())));
+
+        // Remove surplus voters: dead ones first, then those that share a zone, then those with a high load.
         while count < voters.len()
             && let Some(worst) = voters.iter().copied().max_by_key(|node| {
                 (!self.reports.is_live(*node), self.neighbours(&voters, *node), self.load(*node))
@@ -249,6 +259,8 @@ impl<'a> Planner<'a> {
         {
             voters.remove(&worst);
         }
+
+        // All active nodes replicate the system shard. Other shards have learners only while they lack voters.
         let mut learners = BTreeSet::new();
         if shard == SYSTEM_SHARD {
             learners.extend(self.topology.in_state(NodeState::Active));

@@ -32,7 +32,8 @@ impl Split {
 /// Returns the lowest hash of the upper half of some weights, which are in the order of their hashes. Returns `None` if one
 /// hash has nearly all the weight.
 pub fn even_border(weights: &[(u16, u64)]) -> Option<u16> {
-    let (total, mut below) = (weights.iter().map(|(_, weight)| weight).sum::<u64>(), 0);
+    let total = weights.iter().map(|(_, weight)| weight).sum::<u64>();
+    let mut below = 0;
     let borders = weights.chunk_by(|a, b| a.0 == b.0).map(|same| {
         let smaller = u64::min(below, total - below);
         below += same.iter().map(|(_, weight)| weight).sum::<u64>();

@@ -138,7 +138,8 @@ mod tests {
         /// Starts a task that computes `units` at each wake. Returns the function that wakes it.
         fn task(&mut self, name: char, class: TaskClass, units: u64) -> impl Fn() + use<> {
             let (sender, mut wakes) = mpsc::channel(1);
-            let (step, names) = (self.stepper.handle().clone(), Rc::clone(&self.names));
+            let step = self.stepper.handle().clone();
+            let names = Rc::clone(&self.names);
             self.stepper.spawn(async move {
                 step.set_class(class);
                 while wakes.recv().await.is_some() {
@@ -165,7 +166,8 @@ mod tests {
 
     #[test]
     fn consensus_runs_first_and_then_running_transactions() {
-        let (mut bench, units) = (Bench::new(), knob::round_units());
+        let mut bench = Bench::new();
+        let units = knob::round_units();
         let wakes = [
             bench.task('a', TaskClass::Starting, units),
             bench.task('b', TaskClass::Starting, units),
@@ -182,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_session_with_cheap_transactions_overtakes_the_others() {
-        let (mut bench, units) = (Bench::new(), knob::round_units());
+        let mut bench = Bench::new();
+        let units = knob::round_units();
         let costs = [('a', units), ('b', units), ('c', units), ('x', 1)];
         let wakes = costs.map(|(name, units)| bench.task(name, TaskClass::Starting, units));
         // The first task finds the round open. The costs of the others are known from the second time on.
@@ -194,7 +197,8 @@ mod tests {
 
     #[test]
     fn running_transactions_do_not_starve_new_ones() {
-        let (mut bench, units) = (Bench::new(), knob::round_units());
+        let mut bench = Bench::new();
+        let units = knob::round_units();
         let busy = ['a', 'b'].map(|name| bench.task(name, TaskClass::Running, units));
         let new = ['m', 'n'].map(|name| bench.task(name, TaskClass::Starting, 1));
         busy.iter().for_each(|wake| wake());

@@ -117,14 +117,15 @@ impl CellLinks {
 
     /// Makes a component the receiver of the messages for its type. It must last as long as the cell.
     pub fn register<T: 'static>(&self, component: &Rc<T>) {
-        let (weak, mut all) = (Rc::downgrade(component), self.components.borrow_mut());
-        all.retain(|(own, _)| *own != TypeId::of::<T>());
+        let weak = Rc::downgrade(component);
+        let mut all = self.components.borrow_mut();
+        all.retain(|(type_id, _)| *type_id != TypeId::of::<T>());
         all.push((TypeId::of::<T>(), weak));
     }
 
     fn component<T: 'static>(&self) -> Rc<T> {
         let all = self.components.borrow();
-        let found = all.iter().find(|(own, _)| *own == TypeId::of::<T>());
+        let found = all.iter().find(|(type_id, _)| *type_id == TypeId::of::<T>());
         let found = found.and_then(|(_, weak)| weak.upgrade()?.downcast().ok());
         found.unwrap_or_else(|| panic!("{} has no {}", self.me, type_name::<T>()))
     }
@@ -161,7 +162,8 @@ impl CellLinks {
         F: Future<Output: Send> + 'static,
         B: FnOnce(Rc<T>) -> F + Send + 'static,
     {
-        let (from, number) = (self.me, self.last_call.get() + 1);
+        let from = self.me;
+        let number = self.last_call.get() + 1;
         self.last_call.set(number);
         let (sender, answer) = oneshot::channel::<F::Output>();
         self.asked.borrow_mut().insert(number, Box::new(sender));
@@ -189,7 +191,9 @@ impl CellLinks {
 
     fn answered<R: 'static>(&self, number: u64, output: R) {
         let waiter = self.asked.borrow_mut().remove(&number);
-        if let Some(Ok(sender)) = waiter.map(|own| own.downcast::<oneshot::Sender<R>>()) {
+        if let Some(Ok(sender)) =
+            waiter.map(|boxed_sender| boxed_sender.downcast::<oneshot::Sender<R>>())
+        {
             // This fails if the caller is being dropped.
             let _ = sender.send(output);
         }
@@ -259,13 +263,15 @@ pub(super) mod tests {
 
     #[test]
     fn all_cells_answer_after_their_earlier_messages() {
-        let (mut cells, numbers) = (three_cells(), [10, 20, 30].map(|own| Rc::new(Cell::new(own))));
-        cells.iter().zip(&numbers).for_each(|((_, links), own)| links.register(own));
-        let (links, found) = (Rc::clone(&cells[1].1), Rc::new(RefCell::new(Vec::new())));
+        let mut cells = three_cells();
+        let numbers = [10, 20, 30].map(|number| Rc::new(Cell::new(number)));
+        cells.iter().zip(&numbers).for_each(|((_, links), number)| links.register(number));
+        let links = Rc::clone(&cells[1].1);
+        let found = Rc::new(RefCell::new(Vec::new()));
         let place = Rc::clone(&found);
         cells[1].0.spawn(async move {
-            links.broadcast(|own: Rc<Cell<u8>>| own.update(|old| old + 1));
-            place.replace(links.ask_all(async |own: Rc<Cell<u8>>| own.get()).await);
+            links.broadcast(|number: Rc<Cell<u8>>| number.update(|old| old + 1));
+            place.replace(links.ask_all(async |number: Rc<Cell<u8>>| number.get()).await);
         });
         settle(&mut cells);
         assert_eq!(found.take(), [20, 11, 31]);
@@ -274,7 +280,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_dropped_call_ends_its_task() {
-        let (mut cells, component) = (three_cells(), Rc::new(()));
+        let mut cells = three_cells();
+        let component = Rc::new(());
         cells[0].1.register(&component);
         let endless = |_: Rc<()>| std::future::pending::<()>();
         let call = cells[2].1.ask(STORAGE_CELL, TaskClass::System, endless);

@@ -87,7 +87,8 @@ mod tests {
     #[test]
     fn an_event_ends_all_waits() {
         let event = Event::default();
-        let (mut first, second) = (event.wait(), event.wait());
+        let mut first = event.wait();
+        let second = event.wait();
         assert_eq!((&mut first).now_or_never(), None);
         drop(second);
         event.set();

@@ -92,9 +92,11 @@ mod tests {
 
     #[test]
     fn the_value_passes_from_cell_to_cell_and_skips_a_cancelled_task() {
-        let (mut cells, mutex) = (three_cells(), Rc::new(NodeMutex::<Vec<usize>>::default()));
+        let mut cells = three_cells();
+        let mutex = Rc::new(NodeMutex::<Vec<usize>>::default());
         let tasks = [2, 0, 1, 0].map(|at| {
-            let (mutex, links) = (Rc::clone(&mutex), Rc::clone(&cells[at].1));
+            let mutex = Rc::clone(&mutex);
+            let links = Rc::clone(&cells[at].1);
             let task = cells[at].0.spawn(async move {
                 let mut guard = mutex.lock(&links).await;
                 guard.push(at);

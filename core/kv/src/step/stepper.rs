@@ -142,7 +142,7 @@ impl Stepper {
         let (is_background, class) = shared.tasks.borrow_mut().priority(id);
         if is_background {
             let mut background = shared.background.borrow_mut();
-            match (urgent, background.iter().position(|own| *own == id)) {
+            match (urgent, background.iter().position(|task_id| *task_id == id)) {
                 (true, Some(at)) => drop(background.remove(at)),
                 (true, None) => {}
                 (false, Some(_)) => return true,

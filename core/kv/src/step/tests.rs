@@ -39,7 +39,8 @@ fn now_at(mono: Mono) -> Now {
 fn tasks_run_in_the_order_they_were_woken() {
     let (mut stepper, notes) = stepper();
     for name in ["a", "b", "c"] {
-        let (notes, step) = (notes.clone(), stepper.handle().clone());
+        let notes = notes.clone();
+        let step = stepper.handle().clone();
         stepper.spawn(async move {
             note(&notes, name);
             step.yield_now().await;
@@ -53,7 +54,8 @@ fn tasks_run_in_the_order_they_were_woken() {
 #[test]
 fn a_run_ends_at_its_limit_and_reports_it() {
     let (mut stepper, notes) = stepper();
-    let (inner, step) = (notes.clone(), stepper.handle().clone());
+    let inner = notes.clone();
+    let step = stepper.handle().clone();
     stepper.spawn(async move {
         for _ in 0..10 {
             note(&inner, "x");
@@ -70,7 +72,8 @@ fn a_run_ends_at_its_limit_and_reports_it() {
 fn timers_fire_by_deadline_and_then_by_creation() {
     let (mut stepper, notes) = stepper();
     for (name, at) in [("late", 20), ("first", 10), ("second", 10)] {
-        let (notes, step) = (notes.clone(), stepper.handle().clone());
+        let notes = notes.clone();
+        let step = stepper.handle().clone();
         stepper.spawn(async move {
             step.sleep_until(ms(at)).await;
             note(&notes, name);
@@ -91,7 +94,8 @@ fn timers_fire_by_deadline_and_then_by_creation() {
 fn a_timeout_prefers_the_value_and_disarms() {
     let (mut stepper, notes) = stepper();
     let (sender, receiver) = oneshot::channel();
-    let (inner, step) = (notes.clone(), stepper.handle().clone());
+    let inner = notes.clone();
+    let step = stepper.handle().clone();
     stepper.spawn(async move {
         let got = step.timeout(Duration::from_millis(5), receiver).await;
         note(&inner, &format!("{got:?}"));
@@ -187,7 +191,8 @@ fn a_full_channel_holds_senders_in_order() {
     let (mut stepper, notes) = stepper();
     let (sender, mut receiver) = mpsc::channel(1);
     for value in [1, 2, 3] {
-        let (sender, notes) = (sender.clone(), notes.clone());
+        let sender = sender.clone();
+        let notes = notes.clone();
         stepper.spawn(async move {
             let sent = sender.send(value).await.is_ok();
             note(&notes, &format!("sent{value}:{sent}"));
@@ -216,7 +221,8 @@ fn a_dropped_send_wakes_the_next_sender() {
     let first = stepper.spawn(async move {
         let _ = first.send(1).await;
     });
-    let (second, inner) = (sender.clone(), notes.clone());
+    let second = sender.clone();
+    let inner = notes.clone();
     stepper.spawn(async move {
         let _ = second.send(2).await;
         note(&inner, "second");
@@ -278,7 +284,9 @@ fn a_mutex_is_first_come_first_served() {
     let mutex = Rc::new(Mutex::new(0));
     let mut tasks = Vec::new();
     for name in ["a", "b", "c"] {
-        let (mutex, notes, step) = (mutex.clone(), notes.clone(), stepper.handle().clone());
+        let mutex = mutex.clone();
+        let notes = notes.clone();
+        let step = stepper.handle().clone();
         tasks.push(stepper.spawn(async move {
             let mut guard = mutex.lock().await;
             *guard += 1;
@@ -336,7 +344,8 @@ fn long_tasks_take_turns_behind_short_ones() {
 fn an_answer_leaves_a_task_in_the_background_and_a_timer_does_not() {
     let (mut stepper, notes) = stepper();
     let (sender, receiver) = oneshot::channel();
-    let (inner, step) = (notes.clone(), stepper.handle().clone());
+    let inner = notes.clone();
+    let step = stepper.handle().clone();
     stepper.spawn(async move {
         step.pause().await;
         let answer: Result<u8, _> = receiver.await;
@@ -365,7 +374,9 @@ fn an_urgent_wake_is_polled_before_background_tasks() {
         stepper.spawn(compute(stepper.handle().clone(), notes.clone(), name, 3));
     }
     let waker: Rc<RefCell<Option<std::task::Waker>>> = Rc::default();
-    let (inner, held, step) = (notes.clone(), waker.clone(), stepper.handle().clone());
+    let inner = notes.clone();
+    let held = waker.clone();
+    let step = stepper.handle().clone();
     stepper.spawn(async move {
         let mut pause = std::pin::pin!(step.pause());
         std::future::poll_fn(|context| {
@@ -402,7 +413,8 @@ fn a_run_ends_when_its_units_are_used_up() {
 #[test]
 fn a_slice_goes_on_over_answers() {
     let (mut stepper, notes) = stepper();
-    let (inner, step) = (notes.clone(), stepper.handle().clone());
+    let inner = notes.clone();
+    let step = stepper.handle().clone();
     stepper.spawn(async move {
         for _ in 0..5 {
             work::charge(work::SLICE_UNITS / 2);

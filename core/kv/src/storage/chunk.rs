@@ -91,7 +91,8 @@ impl ChunkReader {
             let family = Family::ALL.get(usize::from(header[0]));
             let family = *family.ok_or(CodecError::Malformed("pair of an unknown family"))?;
             let mut lengths = &header[1..];
-            let (key, value) = (lengths.get_u32() as usize, lengths.get_u32() as usize);
+            let key = lengths.get_u32() as usize;
+            let value = lengths.get_u32() as usize;
             if PAIR_BYTES_MAX < key.saturating_add(value) {
                 return Err(CodecError::Malformed("pair exceeds its maximum size"));
             }

@@ -66,11 +66,15 @@ pub fn collect(
     task: &Collection,
 ) -> Result<(WriteBatch, Collected), StorageError> {
     let Collection { family, ref span, threshold, hashes } = *task;
-    let (mut batch, mut collected) = (WriteBatch::default(), Collected::default());
+    let mut batch = WriteBatch::default();
+    let mut collected = Collected::default();
     let mut cursor = store.cursor(family);
     cursor.seek(&span.start.0);
-    let (mut passed, mut newer, mut removed) = (0, 0, 0);
-    let (mut key, mut rule) = (Vec::<u8>::new(), KeyRule::default());
+    let mut passed = 0;
+    let mut newer = 0;
+    let mut removed = 0;
+    let mut key = Vec::<u8>::new();
+    let mut rule = KeyRule::default();
     while let Some((found, at)) = current_version(&cursor)? {
         if found != key {
             if *span.end.0 <= *found {
@@ -95,6 +99,7 @@ pub fn collect(
                 *collected.bytes.entry(hash).or_default() += (key.len() + value.len()) as u64;
             }
         };
+        // Versions above the threshold stay. If a key has many of them, seek past the rest.
         if threshold < at && !is_foreign {
             keep();
             newer += 1;
@@ -109,6 +114,7 @@ pub fn collect(
             removed += 1;
             collected.removed_bytes += (key.len() + value.len()) as u64;
         } else {
+            // Delete all further ones as one range.
             let mut end = physical_key(&key, Timestamp::ZERO);
             end.push(0);
             let rest = Span { start: physical_key(&key, at).into(), end: end.into() };
@@ -180,7 +186,8 @@ mod tests {
     }
 
     fn store(model: &Model) -> MemoryStore {
-        let (mut store, mut batch) = (MemoryStore::default(), WriteBatch::default());
+        let mut store = MemoryStore::default();
+        let mut batch = WriteBatch::default();
         for (key, versions) in model {
             for (at, gone) in versions {
                 let value = if *gone { TOMBSTONE } else { LIVE };
@@ -193,7 +200,8 @@ mod tests {
 
     /// Removes old versions until nothing is left to do. Returns the number of deletions.
     fn clean(store: &mut MemoryStore, threshold: u64) -> usize {
-        let (mut span, mut deletions) = (everything(), 0);
+        let mut span = everything();
+        let mut deletions = 0;
         loop {
             let task = Collection {
                 family: Family::Data,
@@ -230,7 +238,9 @@ mod tests {
 
     fn len(store: &MemoryStore) -> usize {
         let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 9]) };
-        let (family, rows_max, bytes_max) = (Family::Data, usize::MAX, usize::MAX);
+        let family = Family::Data;
+        let rows_max = usize::MAX;
+        let bytes_max = usize::MAX;
         match answer(store, &ReadRequest::Scan { family, span, rows_max, bytes_max }) {
             Ok(ReadReply::Pairs { pairs, .. }) => pairs.len(),
             other => panic!("{other:?}"),

@@ -20,6 +20,7 @@ pub(super) fn scan(
     [after, up_to]: [Timestamp; 2],
     states: &BatchStates,
 ) -> Result<ReadReply, StorageError> {
+    // A version of a spilled batch counts at the commit timestamp of its transaction, if there is one.
     let committed = |stored: Timestamp| {
         match states.get(&stored) {
             Some(BatchState::Pending(_) | BatchState::Aborted) => None,
@@ -31,22 +32,29 @@ pub(super) fn scan(
     // A batch is stored below its commit.
     let floor = states
         .keys()
-        .find(|own| committed(**own).is_some())
-        .map_or(after, |own| after.min(own.previous()));
-    let (mut cursor, mut skip) = (store.recent_cursor(family, floor), SkipPolicy::default());
-    let (mut rows, mut bytes, mut passed, mut key) = (Vec::new(), 0, 0, Vec::new());
+        .find(|batch_at| committed(**batch_at).is_some())
+        .map_or(after, |batch_at| after.min(batch_at.previous()));
+    let mut cursor = store.recent_cursor(family, floor);
+    let mut skip = SkipPolicy::default();
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut passed = 0;
+    let mut key = Vec::new();
     work::charge(SEEK);
     cursor.seek(&span.start.0);
     let resume = loop {
-        let Some((found, stored)) = current_version(&cursor)?.filter(|own| *own.0 < *span.end.0)
+        let Some((found, stored)) =
+            current_version(&cursor)?.filter(|version| *version.0 < *span.end.0)
         else {
             break None;
         };
+        // Stop at the limits of one request, even in the middle of a key.
         if knob::versions_read_max() <= passed || knob::scan_bytes_max() <= bytes {
             break Some(Span { start: physical_key(found, stored).into(), end: span.end.clone() });
         }
         passed += 1;
         work::charge(work::VERSION);
+        // The remaining versions of this key are too old.
         if stored <= floor {
             found.clone_into(&mut key);
             skip.skip_key(&mut cursor, &key);

@@ -86,7 +86,8 @@ impl Packer {
     ///
     /// If the key or the value exceeds its maximum size.
     pub fn put(&mut self, key: [&[u8]; 2], value: [&[u8]; 2]) {
-        let (key_len, value_len) = (key[0].len() + key[1].len(), value[0].len() + value[1].len());
+        let key_len = key[0].len() + key[1].len();
+        let value_len = value[0].len() + value[1].len();
         assert!(key_len <= KEY_BYTES_MAX, "a key of {key_len} bytes");
         assert!(value_len <= VALUE_BYTES_MAX, "a value of {value_len} bytes");
         self.out.reserve(key_len + value_len + LENGTH_BYTES_MAX);
@@ -123,7 +124,8 @@ mod tests {
     fn packed(pairs: &[(Vec<u8>, Vec<u8>)]) -> PackedPairs {
         let mut packer = Packer::default();
         for (key, value) in pairs {
-            let (key, value) = (key.split_at(key.len() / 2), value.split_at(value.len() / 3));
+            let key = key.split_at(key.len() / 2);
+            let value = value.split_at(value.len() / 3);
             packer.put([key.0, key.1], [value.0, value.1]);
         }
         packer.take()

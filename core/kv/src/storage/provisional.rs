@@ -97,7 +97,8 @@ pub(super) fn answer(
         }
         ReadRequest::ScanVersions { family, span, at, reverse, rows_max, bytes_max } => {
             filter.at = *at;
-            let (mut rows, mut bytes) = (Vec::new(), 0);
+            let mut rows = Vec::new();
+            let mut bytes = 0;
             let resume =
                 filter.scan(&mut store.cursor(*family), span, *reverse, |key, version| {
                     bytes += key.len() + version.value.len();
@@ -117,9 +118,12 @@ pub(super) fn answer(
             ReadReply::Changed { found, resume }
         }
         ReadRequest::History { family, span, after, up_to } => {
-            let pending =
-                read.states.range(..*up_to).filter(|own| matches!(own.1, BatchState::Pending(_)));
-            filter.skipped.extend(pending.map(|own| *own.0));
+            // Report the pending batches as skipped, because they may still commit within the interval.
+            let pending = read
+                .states
+                .range(..*up_to)
+                .filter(|batch| matches!(batch.1, BatchState::Pending(_)));
+            filter.skipped.extend(pending.map(|batch| *batch.0));
             super::history::scan(store, *family, span, [*after, *up_to], &read.states)?
         }
         other => versioned::answer(store, other)?, // reads no versions
@@ -200,6 +204,7 @@ impl Filter<'_> {
                 break;
             }
             let mut is_on_key = true;
+            // Find the visible version of the key. A reverse scan must first move to the key's newest version.
             if span.contains(&key.0) {
                 if reverse {
                     seek_newest(cursor, &key.0);
@@ -215,6 +220,7 @@ impl Filter<'_> {
                     return Ok(Some(rest).filter(|rest| !rest.is_empty()));
                 }
             }
+            // Move to the next key. A forward cursor is already past a key without a visible version.
             if reverse {
                 cursor.seek_for_prev(&key.0);
             } else if is_on_key {

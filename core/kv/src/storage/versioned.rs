@@ -279,7 +279,8 @@ fn scan_pairs(
             let resume = Some(Bytes::copy_from_slice(key));
             return Ok(ReadReply::Pairs { pairs, resume });
         }
-        let (key, value) = (Bytes::copy_from_slice(key), cursor.value());
+        let key = Bytes::copy_from_slice(key);
+        let value = cursor.value();
         bytes += key.len() + value.len();
         pairs.push((key, value));
         cursor.next();
@@ -322,8 +323,12 @@ impl<'a, C: Cursor> Scan<'a, C> {
         bytes_max: usize,
     ) -> Self {
         let rows_max = rows_max.max(1);
-        let (held, rows, key) = (Vec::new(), Vec::new(), Vec::new());
-        let (looked_at, skip, newer) = (0, SkipPolicy::default(), false);
+        let held = Vec::new();
+        let rows = Vec::new();
+        let key = Vec::new();
+        let looked_at = 0;
+        let skip = SkipPolicy::default();
+        let newer = false;
         Self { cursor, span, at, rows_max, bytes_max, held, rows, key, looked_at, skip, newer }
     }
 
@@ -415,6 +420,8 @@ impl<'a, C: Cursor> Scan<'a, C> {
     fn push_newest_visible(&mut self) -> Result<(), StorageError> {
         let held = self.held.len();
         let mut newest = false;
+
+        // Step through a few versions, from old to new. Each visible one replaces the one before it.
         for _ in 0..=knob::read_steps_before_seek() {
             match current_version(self.cursor)? {
                 Some((found, timestamp)) if found == self.key => {
@@ -432,6 +439,8 @@ impl<'a, C: Cursor> Scan<'a, C> {
                 _ => return Ok(()),
             }
         }
+
+        // The key has many versions, or one that is too new. Drop the candidate and seek to the visible version.
         if newest {
             self.rows.pop();
             self.held.truncate(held);
@@ -442,6 +451,8 @@ impl<'a, C: Cursor> Scan<'a, C> {
         {
             self.push(timestamp);
         }
+
+        // Check whether the key has a newer version, and move to the previous key.
         self.cursor.seek(&physical_key(&self.key, Timestamp::MAX));
         self.newer |= current_version(self.cursor)?.is_some_and(|(_, newest)| self.at < newest);
         match self.cursor.key() {
@@ -458,8 +469,11 @@ fn scan_block(
     at: Timestamp,
     rows_max: usize,
 ) -> Result<ReadReply, StorageError> {
-    let (mut packer, mut skip, mut key, mut value, mut passed) =
-        (Packer::default(), SkipPolicy::default(), Vec::new(), Vec::new(), 0);
+    let mut packer = Packer::default();
+    let mut skip = SkipPolicy::default();
+    let mut key = Vec::new();
+    let mut value = Vec::new();
+    let mut passed = 0;
     cursor.seek(&span.start.0);
     while let Some((found, timestamp)) = current_version(cursor)?
         && *found < *span.end.0

@@ -353,7 +353,8 @@ impl AdvisoryLocks {
         if changed.is_empty() {
             return;
         }
-        let (done, settling) = (Event::default(), Rc::clone(self).synchronize(changed));
+        let done = Event::default();
+        let settling = Rc::clone(self).synchronize(changed);
         let clock = self.source.router.clock();
         let settled = done.clone();
         clock.spawn_detached(async move {
@@ -468,6 +469,8 @@ impl AdvisoryLocks {
         }
         let id = self.current_holder();
         self.number.set(self.number.get() + 1);
+
+        // If the leader has all locks of the session, send only their number. Otherwise send the whole list.
         let held = match self.term.get() {
             Some(term) => {
                 let changed = change.as_ref().map(|change| &change.key);
@@ -483,13 +486,18 @@ impl AdvisoryLocks {
         };
         let session = TxnRef { id, ..from };
         let body = AdvisoryBody { session, txn, number: self.number.get(), held, change };
+
+        // Until an answer arrives, the leader's state is uncertain. After a failure, all locks are sent again.
         self.term.set(None);
         let sent = self.source.router.clock().now().mono;
         let answer = match self.source.ask(SYSTEM_SHARD, RequestBody::Advisory(body)).await? {
             ShardResponse::Advisory(answer) => answer,
             other => return Err(unexpected(&other)),
         };
-        let (contacts, now) = (&self.source.common.contacts, self.source.router.clock().now().mono);
+
+        // The locks are lost if a leader in between may have granted them to another session.
+        let contacts = &self.source.common.contacts;
+        let now = self.source.router.clock().now().mono;
         let is_late = !self.is_empty()
             && contacts.has_missed_a_leader(self.last_term.get(), answer.term, now);
         match answer.result {
@@ -548,7 +556,12 @@ impl TxnSource {
 
     async fn report_all(&self, term: u64) {
         // After a failure, the next heartbeat repeats the report.
-        if !self.cells.ask_all(move |own| Self::report_sessions(own, term)).await.contains(&false) {
+        if !self
+            .cells
+            .ask_all(move |cell_source| Self::report_sessions(cell_source, term))
+            .await
+            .contains(&false)
+        {
             let body = RequestBody::AdvisoryReported { node: self.node(), term };
             if self.ask(SYSTEM_SHARD, body).await.is_ok() {
                 self.advisory.term.update(|known| known.max(term));

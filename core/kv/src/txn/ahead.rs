@@ -60,8 +60,10 @@ impl Transaction {
             self.may_lock_in(shard);
         }
         self.source.read_times.begin(self.id);
-        let (txn, keys) = (self.as_ref(), vec![key.clone()]);
-        let (at, last_batch) = (Timestamp::ZERO, Timestamp::MAX);
+        let txn = self.as_ref();
+        let keys = vec![key.clone()];
+        let at = Timestamp::ZERO;
+        let last_batch = Timestamp::MAX;
         let read = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
         let answer = match has_one_leader {
             true => self.begin_and_get(shard, read, catalog_version).await,
@@ -109,7 +111,7 @@ impl Transaction {
                 && versions
                     .iter()
                     .flatten()
-                    .all(|own| own.at <= grant.first && !is_moved(&own.value))
+                    .all(|version| version.at <= grant.first && !is_moved(&version.value))
         };
         Ok((grant, response.filter(is_usable).map(Box::new)))
     }

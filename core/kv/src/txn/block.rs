@@ -32,10 +32,8 @@ pub struct StoredBlock {
 impl StoredBlock {
     /// Returns a block of rows that are in key order.
     pub fn of_rows(rows: &[Found], end: Key) -> Self {
-        let (mut packer, header) = (
-            Packer::default(),
-            version::encode(VersionHeader { tombstone: false, schema: 0, hash: 0 }, &[]),
-        );
+        let mut packer = Packer::default();
+        let header = version::encode(VersionHeader { tombstone: false, schema: 0, hash: 0 }, &[]);
         rows.iter().for_each(|found| packer.put([&found.key.0, &[]], [&header, &found.row]));
         Self { parts: vec![packer.take()], hashes: HashRange::ALL, end }
     }
@@ -96,10 +94,12 @@ impl WriteTimes {
         hashes: HashRange,
     ) -> Option<Timestamp> {
         let parts =
-            self.shards.iter().filter(|(own, _)| own.overlaps(hashes)).flat_map(|(_, parts)| {
-                let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
-                parts[first..].iter().take_while(|(key, _)| key < end)
-            });
+            self.shards.iter().filter(|(shard_hashes, _)| shard_hashes.overlaps(hashes)).flat_map(
+                |(_, parts)| {
+                    let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
+                    parts[first..].iter().take_while(|(key, _)| key < end)
+                },
+            );
         // A transaction may commit at the timestamp at which it has read a block. So equal timestamps count as a change.
         parts
             .map(|(_, written)| *written)
@@ -119,11 +119,12 @@ pub struct WrittenKeys {
 impl WrittenKeys {
     /// Returns the ascending keys of a span whose rows may differ from those at an earlier timestamp, if they are known.
     pub fn since(&self, span: &Span, at: Timestamp) -> Option<Vec<Key>> {
-        let own = self.keys[self.keys.partition_point(|(key, _)| *key < span.start)..]
+        let keys_in_span = self.keys[self.keys.partition_point(|(key, _)| *key < span.start)..]
             .iter()
             .take_while(|(key, _)| *key < span.end);
-        let mut keys =
-            Vec::from_iter(own.filter(|(_, written)| at <= *written).map(|(key, _)| key.clone()));
+        let mut keys = Vec::from_iter(
+            keys_in_span.filter(|(_, written)| at <= *written).map(|(key, _)| key.clone()),
+        );
         keys.dedup();
         (self.from < at).then_some(keys)
     }
@@ -148,7 +149,7 @@ impl Transaction {
         let (span, hashes) = part;
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let mut shards = self.shard_hashes(index_ref);
-        shards.retain(|(_, own)| own.overlaps(hashes));
+        shards.retain(|(_, shard_hashes)| shard_hashes.overlaps(hashes));
         let body = ScanBody {
             txn: self.as_ref(),
             index_ref,
@@ -160,9 +161,9 @@ impl Transaction {
             lock: LockMode::None,
             wait: Wait::No,
         };
-        let ask = async |(shard, own)| {
+        let ask = async |(shard, shard_hashes)| {
             Ok((
-                (shard, own),
+                (shard, shard_hashes),
                 self.ask_waiting(shard, LockMode::None, LockWait::No, |_| request(body.clone()))
                     .await?,
             ))
@@ -233,7 +234,8 @@ impl Transaction {
         since: Timestamp,
         command: CommandNumber,
     ) -> Result<WrittenKeys, TxnError> {
-        let (mut all, at) = (WrittenKeys::default(), self.read_point(command).await?.at);
+        let mut all = WrittenKeys::default();
+        let at = self.read_point(command).await?.at;
         let request = |body| RequestBody::WrittenSince(Box::new((body, since)));
         let ask =
             async || self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, &request).await;
@@ -258,7 +260,12 @@ impl Transaction {
         let is_plain =
             state.spill.shards.is_empty() && state.late_tables.is_empty() && !self.is_stale;
         is_plain.then(|| {
-            state.buffer.within(span, CommandNumber::NEWEST).into_iter().map(|own| own.0).collect()
+            state
+                .buffer
+                .within(span, CommandNumber::NEWEST)
+                .into_iter()
+                .map(|write| write.0)
+                .collect()
         })
     }
 
@@ -293,6 +300,8 @@ impl Transaction {
         has_hash: &dyn Fn(&Key) -> bool,
     ) -> Result<StoredBlock, TxnError> {
         let mut block = StoredBlock { parts: Vec::new(), hashes, end: span.end.clone() };
+
+        // Read a part from each shard. The block ends where the first shard has stopped.
         for (_, response) in rerouted(async || {
             self.ask_shards(index_ref, (&span, hashes), rows_max, command, &RequestBody::Block)
                 .await
@@ -308,12 +317,17 @@ impl Transaction {
             }
         }
         let span = Span { end: block.end.clone(), ..span };
+
+        // The stored rows suffice unless the transaction has written in the span, or reads only its own rows.
         if !self.state.borrow().buffer.touches(&span)
             && !self.state.borrow().hides(index_ref, command)
         {
             return Ok(block);
         }
-        let (mut rest, mut rows) = (Some(span), Vec::new());
+
+        // Otherwise build the block from a normal scan, which includes the transaction's own writes.
+        let mut rest = Some(span);
+        let mut rows = Vec::new();
         while let Some(span) = rest {
             let batch = self
                 .scan_as_of(

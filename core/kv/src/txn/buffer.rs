@@ -85,7 +85,8 @@ pub(super) struct Share {
 impl Share {
     /// Returns the share that commits a marker.
     pub(super) fn of_marker(shard: ShardId, key: Key) -> Self {
-        let (index_ref, expect) = (MARKERS, Expect::Any);
+        let index_ref = MARKERS;
+        let expect = Expect::Any;
         let write = ShardWrite { index_ref, hash: 0, key, row: None, is_moved: false, expect };
         Self { shard, writes: vec![write], tags: vec![0] }
     }
@@ -149,6 +150,8 @@ impl Buffer {
         if insert && known.is_some_and(|known| known.row.is_some()) {
             return Err(TxnError::Duplicate { tag, key });
         }
+
+        // The first write of a key determines which stored state the commit expects.
         let expect = match (known, checked, seen) {
             (Some(known), _, _) => known.expect,
             (None, Some(checked), _) => checked,
@@ -156,11 +159,14 @@ impl Buffer {
             (None, None, Some(seen)) => Expect::Seen(Some(seen)),
             (None, None, None) => Expect::Any,
         };
-        let (command, replaced) = (self.commands.current(), known.map(|known| known.command));
+        let command = self.commands.current();
+        let replaced = known.map(|known| known.command);
         let is_moved = is_move || known.is_some_and(|known| known.is_moved);
         // A fence must also refuse the earlier write, whose descriptor may have lacked an index.
         let index_ref = known.map_or(index_ref, |known| known.index_ref);
         let new = Buffered { index_ref, hash, row, is_moved, expect, tag, command };
+
+        // Check the limits before the write is added. A replaced write stays if a command or savepoint needs it.
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
         let count = self.writes.len() + usize::from(known.is_none());
         let kept = known.filter(|known| self.commands.boundary_after(known.command) <= command);
@@ -170,6 +176,8 @@ impl Buffer {
         {
             return Err(TxnError::TooLarge);
         }
+
+        // Keep the replaced write and the undo entry, then add the new write.
         if let Some(kept) = kept {
             self.replaced.entry(key.clone()).or_default().push(kept.clone());
         }
@@ -251,7 +259,8 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
         let (_, at, bytes) = &mut open[last];
         if *at == usize::MAX || share_bytes < *bytes + size {
             let reserved = if shares.is_empty() { all.len().min(RESERVED_MAX) } else { 0 };
-            let (writes, tags) = (Vec::with_capacity(reserved), Vec::with_capacity(reserved));
+            let writes = Vec::with_capacity(reserved);
+            let tags = Vec::with_capacity(reserved);
             (*at, *bytes) = (shares.len(), 0);
             shares.push(Share { shard, writes, tags });
         }
@@ -278,27 +287,28 @@ fn cost(key: &Key, write: &Buffered) -> usize {
 /// is in key order.
 pub(super) fn overlay(
     rows: Vec<Found>,
-    own: Vec<(Key, Option<Bytes>)>,
+    own_writes: Vec<(Key, Option<Bytes>)>,
     reverse: bool,
 ) -> Vec<Found> {
-    if own.is_empty() {
+    if own_writes.is_empty() {
         return rows;
     }
-    let mut merged = Vec::with_capacity(rows.len() + own.len());
-    let mut own =
-        if reverse { own.into_iter().rev().collect() } else { own }.into_iter().peekable();
+    let mut merged = Vec::with_capacity(rows.len() + own_writes.len());
+    let mut own_writes = if reverse { own_writes.into_iter().rev().collect() } else { own_writes }
+        .into_iter()
+        .peekable();
     let before = |a: &Key, b: &Key| if reverse { b < a } else { a < b };
     let found = |(key, row): (Key, Option<Bytes>)| row.map(|row| Found { key, row, version: None });
     for row in rows {
-        while let Some(write) = own.next_if(|(key, _)| before(key, &row.key)) {
+        while let Some(write) = own_writes.next_if(|(key, _)| before(key, &row.key)) {
             merged.extend(found(write));
         }
-        match own.next_if(|(key, _)| *key == row.key) {
+        match own_writes.next_if(|(key, _)| *key == row.key) {
             Some(write) => merged.extend(found(write)),
             None => merged.push(row),
         }
     }
-    merged.extend(own.filter_map(found));
+    merged.extend(own_writes.filter_map(found));
     merged
 }
 
@@ -359,7 +369,7 @@ mod tests {
         #[test]
         fn own_writes_hide_what_is_stored(
             stored in prop::collection::btree_set(0u8..20, 0..10),
-            own in prop::collection::btree_map(0u8..20, any::<bool>(), 0..10),
+            buffered in prop::collection::btree_map(0u8..20, any::<bool>(), 0..10),
             reverse: bool,
         ) {
             let key = |n: u8| Key(vec![n].into());
@@ -368,10 +378,10 @@ mod tests {
             let mut rows: Vec<Found> = stored.iter().map(found).collect();
             if reverse { rows.reverse(); }
             let writes: Vec<_> =
-                own.iter().map(|(n, live)| (key(*n), live.then(|| "new".into()))).collect();
+                buffered.iter().map(|(n, live)| (key(*n), live.then(|| "new".into()))).collect();
             let merged: Vec<(u8, bool)> = overlay(rows, writes, reverse)
                 .into_iter().map(|f| (f.key.0[0], f.version.is_none())).collect();
-            let mut expected: Vec<(u8, bool)> = (0..20).filter_map(|n| match own.get(&n) {
+            let mut expected: Vec<(u8, bool)> = (0..20).filter_map(|n| match buffered.get(&n) {
                 Some(live) => live.then_some((n, true)),
                 None => stored.contains(&n).then_some((n, false)),
             }).collect();

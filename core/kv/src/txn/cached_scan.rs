@@ -46,9 +46,11 @@ fn gather(
 ) -> Option<Option<Span>> {
     let ScanRequest { ref span, reverse, rows_max, .. } = *request;
     let common = span.start.0.iter().zip(&span.end.0).take_while(|(a, b)| a == b).count();
-    let (mut bytes, mut rows) = (Vec::with_capacity(8 << 10), Vec::with_capacity(rows_max));
+    let mut bytes = Vec::with_capacity(8 << 10);
+    let mut rows = Vec::with_capacity(rows_max);
     // The batch ends where a shard has unread keys. So the next shards need not be read beyond that.
-    let (mut known, share) = (span.clone(), share(rows_max, shards).min(rows_max));
+    let mut known = span.clone();
+    let share = share(rows_max, shards).min(rows_max);
     for shard in 0..shards {
         let rest = read(shard, &known, share, &mut |row| {
             let key = bytes.len()..bytes.len() + row.key.len();
@@ -62,14 +64,19 @@ fn gather(
             known = known.scanned(rest.as_ref(), reverse);
         }
     }
-    let (key, read_rows) = (|row: &GatheredRow| &bytes[row.key.clone()], rows.len());
+    let key = |row: &GatheredRow| &bytes[row.key.clone()];
+    let read_rows = rows.len();
     work::charge(work::COMPARISON * read_rows as u64);
+
+    // Keep only the rows in the part of the span that all shards have covered.
     if known != *span {
         rows.retain(|row| known.contains(key(row)));
     }
     if 2 * rows.len() < read_rows {
         return None;
     }
+
+    // Sort the rows. Most comparisons need only the first bytes after the common prefix.
     rows.sort_unstable_by(|a, b| a.head.cmp(&b.head).then_with(|| key(a).cmp(key(b))));
     if reverse {
         rows.reverse();
@@ -98,6 +105,8 @@ impl Transaction {
         let ScanRequest { index_ref, route, ref span, reverse, rows_max, .. } = *request;
         let router = &self.source.router;
         let shards = router.cache().map().route(index_ref, route);
+
+        // The cache suffices only if the transaction has a timestamp, and no write or cursor affects the span.
         let at = {
             let state = self.state.borrow();
             let free = state.phase == Phase::Active
@@ -106,13 +115,16 @@ impl Transaction {
                 && !state.cursors.iter().any(|cursor| cursor.continues_with(span));
             Some(state.read_point(command).at).filter(|at| free && *at != Timestamp::ZERO)?
         };
+
+        // Read one shard directly, or merge the rows of several.
         let mut sound = true;
         let mut show = |value: &[u8]| match version::split(value) {
             Ok((header, row)) if !header.tombstone => visit(row),
             Ok(_) | Err(_) => sound = false, // `scan` reports the error
         };
         let read = |shard: usize, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
-            let (shard, reader) = (shards[shard], self.as_ref());
+            let shard = shards[shard];
+            let reader = self.as_ref();
             self.count_read(shard, false);
             router.try_scan(&SpanRead { shard, reader, span, at, reverse, rows_max }, visit)
         };
@@ -124,6 +136,8 @@ impl Transaction {
         if !sound {
             return None;
         }
+
+        // Add the covered part of the span to the read set.
         if !self.options.read_only {
             let covered = span.scanned(rest.as_ref(), reverse);
             let reads = &mut self.state.borrow_mut().reads;
@@ -177,8 +191,8 @@ mod tests {
             let (lock, wait) = (LockMode::None, LockWait::No);
             let request = ScanRequest { index_ref, route, span: span.clone(), reverse, rows_max, lock, wait };
             let read = |shard, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
-                let own = owners.iter().filter(|(_, owner)| **owner == shard);
-                Some(answer(own.map(|(key, _)| &key[..]).collect(), span, reverse, rows_max, visit))
+                let shard_keys = owners.iter().filter(|(_, owner)| **owner == shard);
+                Some(answer(shard_keys.map(|(key, _)| &key[..]).collect(), span, reverse, rows_max, visit))
             };
             let mut rows = Vec::new();
             let Some(rest) = gather(&request, 4, &read, &mut |row| rows.push(row.to_vec())) else {

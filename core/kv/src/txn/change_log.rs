@@ -101,7 +101,8 @@ impl RecordedCommit {
         let (summary, tail) = from_versioned(format::RECORDED_COMMIT, &found.row)?;
         let mut key = Reader::new(&found.key.0);
         key.take(12)?;
-        let (at, hash) = (Timestamp(key.u64()?), key.u16()?);
+        let at = Timestamp(key.u64()?);
+        let hash = key.u16()?;
         Ok(Self { at, hash, summary, tail, loaded_chunks: 0, unread: BytesMut::new() })
     }
 
@@ -120,7 +121,10 @@ impl RecordedCommit {
         source: &Rc<TxnSource>,
     ) -> Result<Option<BytesMut>, TxnError> {
         loop {
-            let len = self.unread.first_chunk().map(|own| u32::from_be_bytes(*own) as usize);
+            let len = self
+                .unread
+                .first_chunk()
+                .map(|length_bytes| u32::from_be_bytes(*length_bytes) as usize);
             if let Some(len) = len.filter(|len| 4 + len <= self.unread.len()) {
                 self.unread.advance(4);
                 return Ok(Some(self.unread.split_to(len)));
@@ -178,7 +182,9 @@ impl Transaction {
         let [start, end] = [after.min(up_to), up_to].map(|at| commit_key(database, at.next(), 0));
         let mut span = Span { start, end };
         loop {
-            let (rows_max, lock, wait) = (knob::change_page_rows(), LockMode::None, LockWait::No);
+            let rows_max = knob::change_page_rows();
+            let lock = LockMode::None;
+            let wait = LockWait::No;
             let batch = self
                 .scan(ScanRequest {
                     index_ref: COMMITS,

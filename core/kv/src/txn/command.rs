@@ -72,7 +72,8 @@ impl Commands {
     /// Returns the first open command or savepoint after a write, or [`CommandNumber::NEWEST`].
     pub(super) fn boundary_after(&self, write: CommandNumber) -> CommandNumber {
         let open = self.open.get(self.open.partition_point(|open| open.number <= write));
-        let savepoint = self.savepoints.get(self.savepoints.partition_point(|own| *own <= write));
+        let savepoint =
+            self.savepoints.get(self.savepoints.partition_point(|savepoint| *savepoint <= write));
         let first = open.map(|open| open.number).into_iter().chain(savepoint.copied()).min();
         first.unwrap_or(CommandNumber::NEWEST)
     }

@@ -74,10 +74,14 @@ impl Transaction {
 
     async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {
         PanicSite::Commit.pass();
+
+        // A spilled transaction completes its batches first.
         if !self.state.borrow().spill.shards.is_empty() {
             self.release_savepoint(0);
             Box::pin(self.interruptible(self.finish_spill())).await.inspect_err(|_| self.end())?;
         }
+
+        // A transaction without writes stays active, and needs no commit entry.
         {
             let state = &mut *self.state.borrow_mut();
             if !state.buffer.is_empty() || state.markers.is_some() {
@@ -87,6 +91,8 @@ impl Transaction {
         if self.state.borrow().phase == Phase::Active {
             return self.commit_reads().await;
         }
+
+        // Send the writes. If they meet a lock, only a transaction that wrote without locks waits and tries again.
         let mut result = rerouted(async || self.commit_shares().await).await;
         if result == Err(TxnError::LockTimeout) {
             result = match self.is_unlocked() {
@@ -251,7 +257,8 @@ impl Transaction {
 
     /// Returns the locked keys in the shard of a share that the commit must check. Most written keys need no such check.
     pub(super) fn only_locked(&self, share: &Share) -> Vec<LockedKey> {
-        let (state, shard) = (self.state.borrow(), share.shard);
+        let state = self.state.borrow();
+        let shard = share.shard;
         let sends_all = state.sends_locks_to(shard);
         let is_related = |other| self.source.router.cache().map().are_related(other, shard);
         let check_locks = sends_all && self.options.isolation != Isolation::Serializable;
@@ -277,10 +284,10 @@ impl Transaction {
         let state = self.state.borrow();
         let map = self.source.router.cache().map();
         share.writes.iter().all(|write| {
-            let lock = state.locked.get(&write.key).filter(|own| own.purpose == Purpose::Removed);
-            let hashes = lock.and_then(|own| map.hashes(own.shard));
-            hashes.is_none_or(|own| !own.contains(write.hash))
-                || checked.binary_search_by(|own| own.key.cmp(&write.key)).is_ok()
+            let lock = state.locked.get(&write.key).filter(|lock| lock.purpose == Purpose::Removed);
+            let hashes = lock.and_then(|lock| map.hashes(lock.shard));
+            hashes.is_none_or(|shard_hashes| !shard_hashes.contains(write.hash))
+                || checked.binary_search_by(|checked_key| checked_key.key.cmp(&write.key)).is_ok()
         })
     }
 
@@ -330,6 +337,7 @@ impl Transaction {
                 Ok(ShardResponse::Commit(outcome)) => Ok(Tried::Outcome(outcome)),
                 Ok(other) => Err(unexpected(&other)),
                 Err(SendError::Lost) => Ok(Tried::Lost),
+                // The first request of a transaction with locks does not wait. Renew those locks before waiting for others.
                 Err(SendError::Refused(ReplicaError::LockTimeout)) if !may_wait => {
                     Box::pin(self.renew_locks(&attempt.share)).await?;
                     may_wait = true;
@@ -392,9 +400,11 @@ impl Transaction {
         floor: Timestamp,
         catalog: bool,
     ) -> Result<Timestamp, TxnError> {
-        let (count, hold) = (self.begin_recorded_attempt().await, catalog.then_some(self.id));
+        let count = self.begin_recorded_attempt().await;
+        let hold = catalog.then_some(self.id);
         self.delay_readers().await?;
-        let (oracle, deadline) = (&self.source.oracle, self.commit_deadline());
+        let oracle = &self.source.oracle;
+        let deadline = self.commit_deadline();
         let grant = if catalog || 1 < count {
             oracle.grant_last(TimestampBody { count, at_least: floor, hold }, deadline).await?
         } else {
@@ -522,7 +532,8 @@ impl Transaction {
             let state = self.state.borrow();
             for (key, locked) in &state.locked {
                 if is_selected(&state, key, locked) && locked.seen != Some(OWN_VERSION) {
-                    let (span, from) = (Span::point(key.clone()), locked.valid_to);
+                    let span = Span::point(key.clone());
+                    let from = locked.valid_to;
                     others.entry(locked.shard).or_default().push(RefreshSpan {
                         index_ref: locked.index_ref,
                         span,

@@ -80,6 +80,8 @@ impl Transaction {
             self.source.keep(self.id, share.shard);
         }
         let mut attempt = self.begin_attempt(shares);
+
+        // Choose the timestamp. It must be above the newest locked version, and the reads must hold there.
         let locked = self.state.borrow().locked_floor;
         if attempt.catalog || attempt.at <= locked {
             attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
@@ -89,17 +91,20 @@ impl Transaction {
         for _ in 0..knob::commit_tries_max() {
             let began = self.source.router.clock().now().mono;
             self.assert_confirmed(attempt.at);
+            // The key of a change log record contains the timestamp, so it changes with each attempt.
             for (share, participant) in attempt.shares.iter_mut().zip(&mut attempt.participants) {
                 if self.stamp_record(share, attempt.at) {
                     participant.key = share.writes[0].key.clone();
                 }
             }
+            // The transaction is committed once all parts are prepared.
             let refusals = self.prepare(&mut attempt).await?;
             if refusals.is_empty() {
                 crate::mark!(PartsCommitted, attempt.shares[0].shard);
                 self.report(&attempt, true);
                 return Ok(attempt.at);
             }
+            // Otherwise abort this attempt, wait for the locks that it met, and try again at a later timestamp.
             self.report(&attempt, false);
             crate::mark!(PartsAborted, attempt.shares[0].shard);
             let mut floor = attempt.at.next();
@@ -171,7 +176,8 @@ impl Transaction {
         let answers =
             join_all(pieces.clone().map(|piece| self.prepare_piece(attempt, piece))).await;
         let is_aborted = answers.iter().any(|answer| matches!(answer, Answer::Refused(_)));
-        let (mut refusals, mut unknown) = (Vec::new(), false);
+        let mut refusals = Vec::new();
+        let mut unknown = false;
         for (piece, answer) in pieces.zip(answers) {
             match answer {
                 Answer::Prepared => {}
@@ -199,6 +205,8 @@ impl Transaction {
 
     async fn prepare_piece(&self, attempt: &Attempt, piece: usize) -> Answer {
         let share = &attempt.shares[piece];
+
+        // A shard may get several pieces. Only the first one carries the checks of locks and the catalog flag.
         let is_first = attempt.shares[..piece].iter().all(|other| other.shard != share.shard);
         let locked = if is_first { self.only_locked(share) } else { Vec::new() };
         let body = RequestBody::Commit(CommitBody {
@@ -215,7 +223,10 @@ impl Transaction {
             reserve_ms: reserve_ms(attempt.catalog, attempt.previous),
             is_repeated: attempt.previous.is_some(),
         });
-        let (router, shard) = (&self.source.router, share.shard);
+        let router = &self.source.router;
+        let shard = share.shard;
+
+        // An outcome from the shard is final. After an error, a copy of the request may still have prepared the part.
         let refusal = match router.send(shard, body, Repeat::AfterRefusal, attempt.deadline).await {
             Ok(ShardResponse::Commit(outcome)) => {
                 return match outcome {

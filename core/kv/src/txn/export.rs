@@ -65,11 +65,11 @@ impl BlockWriter {
 
 /// The keys and values of a block. Fails if the block is malformed or of an unknown version.
 pub fn block_rows(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, CodecError> {
-    let (mut reader, mut rows) =
-        (Reader::new(split_version(format::BACKUP_BLOCK, block)?.1), Vec::new());
+    let mut reader = Reader::new(split_version(format::BACKUP_BLOCK, block)?.1);
+    let mut rows = Vec::new();
     while !reader.is_empty() {
-        let (key, value) =
-            (reader.blob(limit::KEY_BYTES_MAX + 12)?, reader.blob(limit::ENTRY_BYTES_MAX)?);
+        let key = reader.blob(limit::KEY_BYTES_MAX + 12)?;
+        let value = reader.blob(limit::ENTRY_BYTES_MAX)?;
         if key.len() < 12 {
             return Err(CodecError::Malformed("key has no shard, table and index"));
         }
@@ -82,6 +82,8 @@ impl Transaction {
     /// The block that follows the key `after`, with rows of the given tables and indexes in ascending order.
     pub async fn export(&self, places: &[IndexRef], after: &[u8]) -> Result<BlockWriter, TxnError> {
         let mut block = BlockWriter::default();
+
+        // A key of the export is the id of a first shard, followed by the key of the row.
         let (first, after) = after.split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
         let shards = self.source.router.cache().map().first_shards();
         for shard in shards.filter(|shard| u32::from_be_bytes(*first) <= shard.0) {
@@ -92,9 +94,11 @@ impl Transaction {
                 let mut span = Span::prefix(
                     [index_ref.table.0, index_ref.index.0].map(u32::to_be_bytes).concat().into(),
                 );
+                // In the shard of `after`, continue behind that key.
                 if head == *first {
                     span.start = span.start.max(Key::from(after.to_vec()).successor());
                 }
+                // Add the live rows until the block is full.
                 let mut left = Some(span);
                 while let Some(span) = left.filter(|span| !span.is_empty()) {
                     let (rows, resume) =
@@ -122,8 +126,11 @@ impl Transaction {
         index_ref: IndexRef,
         span: &Span,
     ) -> Result<Page, TxnError> {
-        let (at, txn, shards) = (self.timestamp().await?, self.as_ref(), self.successors([&shard]));
-        let (lock, rows_max) = (LockMode::None, (1_024 / shards.len() as u32).max(16));
+        let at = self.timestamp().await?;
+        let txn = self.as_ref();
+        let shards = self.successors([&shard]);
+        let lock = LockMode::None;
+        let rows_max = (1_024 / shards.len() as u32).max(16);
         let body = |wait| {
             RequestBody::Scan(ScanBody {
                 last_batch: Timestamp::MAX,
@@ -164,7 +171,8 @@ impl Transaction {
         body: impl Fn(Wait) -> RequestBody + Copy,
     ) -> Result<Page, TxnError> {
         let hashes = self.source.router.cache().map().hashes(shard).unwrap_or(HashRange::ALL);
-        let (mut all, mut rest) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut rest = None;
         for shard in self.successors([&shard]) {
             let response = self.ask_waiting(shard, LockMode::None, LockWait::Forever, body).await?;
             let ShardResponse::Rows { rows, resume, .. } = response else {

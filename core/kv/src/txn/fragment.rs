@@ -42,8 +42,11 @@ impl Drop for PageFetch {
 impl TxnSource {
     /// Returns the node that is known to lead all shards with some hashes of a table, and the first of these shards.
     pub fn common_leader(&self, table: IndexRef, hashes: HashRange) -> Option<(NodeId, ShardId)> {
-        let (cache, map) = (self.router.cache(), self.router.cache().map());
-        let has_rows = |shard: &ShardId| map.hashes(*shard).is_none_or(|own| own.overlaps(hashes));
+        let cache = self.router.cache();
+        let map = self.router.cache().map();
+        let has_rows = |shard: &ShardId| {
+            map.hashes(*shard).is_none_or(|shard_hashes| shard_hashes.overlaps(hashes))
+        };
         let mut shards = map.route(table, Route::All).into_iter().filter(has_rows);
         let first = shards.next()?;
         let leader = cache.leader(first)?;
@@ -54,7 +57,8 @@ impl TxnSource {
     pub fn fetch_pages(self: &Rc<Self>, mut body: FragmentBody, wanted_bytes: usize) -> PageFetch {
         let source = Rc::clone(self);
         PageFetch(self.router.clock().spawn(async move {
-            let (mut pages, mut bytes) = (Vec::new(), 0);
+            let mut pages = Vec::new();
+            let mut bytes = 0;
             while bytes < wanted_bytes && pages.len() < knob::fragment_pages_max() {
                 let Some(page) = source.fetch_page(&body).await else {
                     return FetchedPages { pages, has_failed: true };

@@ -62,8 +62,8 @@ impl TxnSource {
         // This comes first. A stale transaction that begins after the answer of its cell reads above it.
         let kept = self.kept_snapshot().map_or(Timestamp::MAX, Timestamp::previous);
         let granted = self.read_times.granted.get();
-        let oldest = move |own: Rc<Self>| async move {
-            let times = &own.read_times;
+        let oldest = move |cell_source: Rc<Self>| async move {
+            let times = &cell_source.read_times;
             times.granted.update(|known| known.max(granted));
             times.read_above()
         };

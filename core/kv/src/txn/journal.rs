@@ -124,9 +124,9 @@ impl Transaction {
     ///
     /// Each read of the log pushes the commits that are on their way. So the readers must wait for one that was pushed twice.
     pub(super) async fn begin_recorded_attempt(&self) -> u32 {
-        let count = |own: &mut ChangeJournal| {
-            own.attempts += 1;
-            (own.summary, own.attempts)
+        let count = |journal: &mut ChangeJournal| {
+            journal.attempts += 1;
+            (journal.summary, journal.attempts)
         };
         let Some((summary, attempts)) = self.state.borrow_mut().journal.as_deref_mut().map(count)
         else {
@@ -151,7 +151,7 @@ impl Transaction {
         ));
         let host = shares
             .iter()
-            .position(|own| own.shard != SYSTEM_SHARD && own.writes[0].index_ref != MARKERS);
+            .position(|share| share.shard != SYSTEM_SHARD && share.writes[0].index_ref != MARKERS);
         let hash = host.map_or_else(|| summary.chunk_key(0).1, |at| shares[at].writes[0].hash);
         let host = host.unwrap_or_else(|| {
             let shard = self.source.router.cache().map().route_row(COMMITS, hash);
@@ -176,7 +176,7 @@ impl Transaction {
     #[inline]
     pub(super) fn stamp_record(&self, share: &mut Share, at: Timestamp) -> bool {
         let state = self.state.borrow();
-        let last = share.writes.last_mut().filter(|own| own.index_ref == COMMITS);
+        let last = share.writes.last_mut().filter(|write| write.index_ref == COMMITS);
         let Some((journal, write)) = state.journal.as_ref().zip(last) else { return false };
         write.key = commit_key(journal.summary.database, at, write.hash);
         true

@@ -143,9 +143,9 @@ impl Transaction {
         let state = self.state.borrow();
         for (at, (key, hash)) in keys.iter().enumerate() {
             match state.buffer.as_of(key, command) {
-                Some(own) => {
+                Some(own_write) => {
                     let row = |row| Found { key: key.clone(), row, version: None };
-                    found[at] = own.row.clone().map(row);
+                    found[at] = own_write.row.clone().map(row);
                 }
                 None => {
                     let shard = self.source.router.cache().map().route_row(index_ref, *hash);

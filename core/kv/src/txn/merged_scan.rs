@@ -67,7 +67,7 @@ impl ScanCursor {
     fn take_batch(&mut self, rows_max: usize) -> ScanBatch {
         let reverse = self.reverse;
         let unread = self.shards.iter().map(|shard| shard.unread.clone());
-        let unread = unread.fold(None, |all, own| longer(all, own, reverse));
+        let unread = unread.fold(None, |all, shard_rest| longer(all, shard_rest, reverse));
         let known = self.rest.scanned(unread.as_ref(), reverse);
         let mut keys = Vec::new();
         for (at, shard) in self.shards.iter().enumerate() {
@@ -112,12 +112,17 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
         let at = self.read_point(command).await?.at;
+
+        // Continue with the cursor of the previous batch, if it was kept. It holds rows that were read ahead.
         let kept = self.take_cursor(request, at);
         let mut cursor = kept.unwrap_or_else(|| ScanCursor::new(request, shards, at));
+
+        // Ask the shards that have less than half of their share buffered, all at once.
         let share = share(rows_max, shards.len()).min(rows_max);
         let short = cursor.shards.iter_mut().filter(|shard| 2 * shard.rows.len() < share);
         let requests = short.filter_map(|shard| {
-            let (span, wanted) = (shard.unread.take()?, (share << shard.doublings).min(rows_max));
+            let span = shard.unread.take()?;
+            let wanted = (share << shard.doublings).min(rows_max);
             Some(async move {
                 let batch = self.scan_shard(shard.shard, request, span, wanted, command).await?;
                 shard.rows.extend(batch.rows);
@@ -127,9 +132,13 @@ impl Transaction {
         });
         try_join_all(requests).await?;
         let batch = cursor.take_batch(rows_max);
+
+        // Only the part of the span that the batch covers enters the read set.
         for shard in &cursor.shards {
             self.note_scan(shard.shard, request, batch.resume.as_ref(), at);
         }
+
+        // Keep the cursor for the next batch, unless it is too large. The least recently used one is dropped.
         let mut state = self.state.borrow_mut();
         if let Some(rest) = batch.resume.clone()
             && state.may_use_cursors()
@@ -182,7 +191,7 @@ mod tests {
             (count, rows_max) in (1..9usize, 1..40usize),
             reverse: bool,
         ) {
-            let owned = |shard| (0..).zip(&owners).filter(|own| *own.1 == shard).map(|own| own.0).collect();
+            let owned = |shard| (0..).zip(&owners).filter(|(_, owner)| **owner == shard).map(|(number, _)| number).collect();
             let stored: Vec<Vec<u16>> = (0..4).map(owned).collect();
             let rest = Span { start: key(0), end: key(999) };
             let new = |at| ShardCursor {

@@ -84,7 +84,7 @@ impl Listener {
             stays
         });
         crate::invariant!(
-            self.bytes.get() == self.queue.borrow().iter().map(|own| bytes(&own.1)).sum(),
+            self.bytes.get() == self.queue.borrow().iter().map(|queued| bytes(&queued.1)).sum(),
             "a queue of notifications has another size"
         );
     }
@@ -333,7 +333,9 @@ impl Drop for Reservation {
         if self.is_over.replace(true) {
             return;
         }
-        let (source, txn, at) = (Rc::clone(&self.source), self.txn, self.at);
+        let source = Rc::clone(&self.source);
+        let txn = self.txn;
+        let at = self.at;
         let batch = NotificationBatch { txn, at, ..NotificationBatch::default() };
         self.source.router().clock().spawn_detached(async move {
             // Without an answer, the position expires.

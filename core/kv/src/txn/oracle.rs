@@ -105,7 +105,8 @@ impl OracleClient {
     }
 
     async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {
-        let (body, asked) = (RequestBody::Timestamp(body), self.router.clock().now().mono);
+        let body = RequestBody::Timestamp(body);
+        let asked = self.router.clock().now().mono;
         match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Granted(grant)) => Ok(self.noted(grant, asked)),
             Ok(_) => Err(TxnError::Unavailable(

@@ -73,7 +73,7 @@ impl Reads {
         if self.has_mark(mark) {
             let later = self.pieces.split_off(self.pieces.len().min(mark.pieces as usize));
             self.pieces
-                .extend(later.into_iter().filter(|own| !tables.contains(&own.index_ref.table)));
+                .extend(later.into_iter().filter(|piece| !tables.contains(&piece.index_ref.table)));
         }
     }
 
@@ -85,7 +85,10 @@ impl Reads {
 
     /// Returns the user table of each read.
     pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
-        self.pieces.iter().filter(|own| !own.index_ref.is_system()).map(|own| own.index_ref.table)
+        self.pieces
+            .iter()
+            .filter(|piece| !piece.index_ref.is_system())
+            .map(|piece| piece.index_ref.table)
     }
 
     /// Adds the reads of some tables to another set.
@@ -170,7 +173,9 @@ impl Reads {
         let mut stale: BTreeMap<ShardId, Vec<RefreshSpan>> = BTreeMap::new();
         for piece in &self.pieces {
             if piece.valid_to < to && !covered(&piece.span, piece.valid_to) {
-                let (index_ref, span, from) = (piece.index_ref, piece.span.clone(), piece.valid_to);
+                let index_ref = piece.index_ref;
+                let span = piece.span.clone();
+                let from = piece.valid_to;
                 stale.entry(piece.shard).or_default().push(RefreshSpan { index_ref, span, from });
             }
         }

@@ -174,6 +174,7 @@ impl Transaction {
     }
 
     async fn check_references(&self, to: Timestamp) -> Result<bool, TxnError> {
+        // Group the referenced keys that are not yet checked up to `to`, and that the commit itself does not check.
         let mut others: BTreeMap<(ShardId, u32, u32), (IndexRef, Vec<Key>)> = BTreeMap::new();
         {
             let state = self.state.borrow();
@@ -192,6 +193,8 @@ impl Transaction {
                 }
             }
         }
+
+        // Each key must still exist at `to`.
         for ((shard, ..), (index_ref, keys)) in others {
             for keys in keys.chunks(knob::commit_locks_max()) {
                 if !self.exist_at(shard, index_ref, keys, to).await? {
@@ -220,7 +223,9 @@ impl Transaction {
     ) -> Result<bool, TxnError> {
         let mut rest = keys;
         while !rest.is_empty() {
-            let (txn, lock, wait) = (self.as_ref(), LockMode::KeyShared, Wait::No);
+            let txn = self.as_ref();
+            let lock = LockMode::KeyShared;
+            let wait = Wait::No;
             let body = GetBody {
                 txn,
                 index_ref,

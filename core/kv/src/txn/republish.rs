@@ -30,7 +30,8 @@ pub(super) struct Republisher {
 
 impl Republisher {
     pub(super) fn new(source: Rc<TxnSource>) -> Rc<Self> {
-        let (published, bytes) = (RefCell::default(), Cell::default());
+        let published = RefCell::default();
+        let bytes = Cell::default();
         Rc::new(Self { source, published, bytes, is_checking: Cell::default() })
     }
 
@@ -42,7 +43,8 @@ impl Republisher {
     pub(super) fn keep(self: &Rc<Self>, batch: NotificationBatch) {
         let clock = self.source.router().clock();
         self.bytes.set(self.bytes.get() + batch.bytes());
-        let (at, leader) = (clock.now().mono, self.leader());
+        let at = clock.now().mono;
+        let leader = self.leader();
         self.published.borrow_mut().push_back(Published { at, leader, batch });
         self.drop_old(at);
         if !self.is_checking.replace(true) {

@@ -112,7 +112,10 @@ impl Router {
         repeat: Repeat,
         deadline: Mono,
     ) -> Result<ShardResponse, SendError> {
-        let (_step, request) = (self.step(shard, &body), request_to(shard, body));
+        let _step = self.step(shard, &body);
+        let request = request_to(shard, body);
+
+        // First try the replica on this node.
         match self.send_here(&request) {
             Some(Ok(response)) => return Ok(response),
             Some(Err(error)) => self.handle_refusal(shard, self.node, error, repeat)?,
@@ -122,6 +125,7 @@ impl Router {
         let request = Rc::new(request);
         let mut failures = 0;
         loop {
+            // Choose the target. After a split or a merge, the request goes to the successors of the shard.
             if self.cache.map().is_retired(shard) {
                 return self.forward(shard, &request.body, deadline).await;
             }
@@ -130,6 +134,7 @@ impl Router {
                 Box::pin(self.await_shard(shard, deadline)).await?;
                 continue;
             };
+            // Limit the time of one attempt, so that another node can be tried. A large request gets more time.
             let call = self.calls.call(to, request.clone());
             let answer = if self.is_single_node() {
                 call.await
@@ -143,6 +148,7 @@ impl Router {
                     .await
                     .unwrap_or(Err(CallError::Lost))
             };
+            // Update the leader cache from the answer. A lost request is repeated only if `repeat` allows it.
             match answer {
                 Ok(response) => {
                     self.cache.set_leader(shard, to);

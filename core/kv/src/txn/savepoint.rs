@@ -182,7 +182,8 @@ impl Transaction {
             if std::mem::replace(&mut start.lock_requests, lock_requests) == lock_requests {
                 return;
             }
-            let (map, mut known) = (self.source.router.cache().map(), LastLocks::new());
+            let map = self.source.router.cache().map();
+            let mut known = LastLocks::new();
             let mut last = |shard: &ShardId| {
                 *known.entry(*shard).or_insert_with(|| last_in(&start.last_locks, *shard, &map))
             };

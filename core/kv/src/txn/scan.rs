@@ -83,8 +83,8 @@ impl Transaction {
             self.scan_in_turn(request, &shards, rows_max, command).await?
         };
         let covered = request.span.scanned(resume.as_ref(), request.reverse);
-        let own = self.state.borrow().buffer.within(&covered, command);
-        let mut rows = overlay(rows, own, request.reverse);
+        let own_writes = self.state.borrow().buffer.within(&covered, command);
+        let mut rows = overlay(rows, own_writes, request.reverse);
         if rows_max < rows.len() {
             rows.truncate(rows_max);
             resume = rows.last().map(|last| after(&request.span, &last.key, request.reverse));
@@ -101,7 +101,8 @@ impl Transaction {
         rows_max: usize,
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
-        let (mut pieces, mut resume) = (Vec::with_capacity(shards.len()), None);
+        let mut pieces = Vec::with_capacity(shards.len());
+        let mut resume = None;
         for shard in shards {
             let span = request.span.clone();
             let batch = self.scan_shard(*shard, request, span, rows_max, command).await?;
@@ -162,6 +163,7 @@ impl Transaction {
                     wait,
                 })
             };
+            // If the shard has met a newer version, advance the read timestamp and scan again.
             let (stored, tokens, resume) = match self.ask_waiting(shard, lock, wait, body).await? {
                 ShardResponse::Rows { rows, tokens, resume } => (rows, tokens, resume),
                 ShardResponse::Newer(newer) => {
@@ -170,6 +172,7 @@ impl Transaction {
                 }
                 other => return Err(unexpected(&other)),
             };
+            // Record the locks, also those of deleted rows, and return the live rows.
             let mut state = self.state.borrow_mut();
             let mut rows = Vec::with_capacity(stored.len());
             for (number, (key, version)) in stored.into_iter().enumerate() {

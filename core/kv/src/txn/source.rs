@@ -183,7 +183,9 @@ impl TxnSource {
         if self.cells.is_storage() {
             self.router.clock().spawn_detached(clean_up(Rc::clone(self), txn, shards));
         } else {
-            self.cells.send(STORAGE_CELL, move |own: Rc<Self>| own.release_locks(txn, shards));
+            self.cells.send(STORAGE_CELL, move |storage_source: Rc<Self>| {
+                storage_source.release_locks(txn, shards)
+            });
         }
     }
 
@@ -268,7 +270,7 @@ impl TxnSource {
     /// Records that a transaction has ended.
     pub(super) fn forget(&self, txn: TxnId) {
         let ended = self.live.borrow_mut().remove(&txn);
-        if ended.is_some_and(|own| own.shards.contains(&SYSTEM_SHARD)) {
+        if ended.is_some_and(|live_txn| live_txn.shards.contains(&SYSTEM_SHARD)) {
             self.common.system_holders.lock().remove(&txn);
         }
     }
@@ -327,13 +329,15 @@ impl TxnSource {
     /// Waits until no cell of any node takes a catalog version from before this call for the newest one.
     pub async fn await_catalog_leases(&self) {
         let clock = self.router.clock();
-        let (asked, end) = (clock.now().mono, clock.now().mono + knob::catalog_lease());
+        let asked = clock.now().mono;
+        let end = clock.now().mono + knob::catalog_lease();
         let announce = async {
             let grant = match self.cells.is_storage() {
                 true => self.oracle.try_grant(Timestamp::ZERO)?,
                 false => self.oracle.grant(Timestamp::ZERO, end).await.ok()?,
             };
-            let note = move |own: Rc<Self>| async move { own.oracle.noted(grant, asked) };
+            let note =
+                move |cell_source: Rc<Self>| async move { cell_source.oracle.noted(grant, asked) };
             self.cells.ask_all(note).await;
             Some(())
         };

@@ -79,7 +79,8 @@ impl Transaction {
     /// have inherited the batch.
     async fn send_batch(&self, layer: Layer, share: Share) -> Result<(), TxnError> {
         let _permit = self.source.permit(WindowKind::Batches, share.bytes()).await?;
-        let (mut rest, mut pushes) = (vec![(share, None)], 0);
+        let mut rest = vec![(share, None)];
+        let mut pushes = 0;
         while let Some((share, at)) = rest.pop() {
             let at = match at {
                 Some(at) => at,
@@ -131,10 +132,13 @@ impl Transaction {
         share: &Share,
         at: Timestamp,
     ) -> Result<bool, TxnError> {
-        let (shard, txn) = (share.shard, self.as_ref());
+        let shard = share.shard;
+        let txn = self.as_ref();
         if share.writes.is_empty() {
             return self.write_empty_batch(shard, at).await.map(|()| true);
         }
+
+        // The locks from before the savepoint must stay, because a rollback can undo the batch.
         let kept = self.state.borrow().savepoints.last_lock_before(
             level,
             shard,
@@ -142,8 +146,10 @@ impl Transaction {
         );
         let locked = self.removed_keys(share);
         let body = |wait| {
-            let (writes, locked) = (share.writes.clone(), locked.clone());
-            let (tried, participants) = (Vec::new(), Vec::new());
+            let writes = share.writes.clone();
+            let locked = locked.clone();
+            let tried = Vec::new();
+            let participants = Vec::new();
             let batch = CommitBody {
                 txn,
                 at,
@@ -162,6 +168,7 @@ impl Transaction {
         };
         match self.ask_waiting(shard, LockMode::Exclusive, self.lock_wait.get(), body).await? {
             ShardResponse::Commit(CommitOutcome::Done(_)) => {
+                // The shard has released the later locks of the written keys. The stored versions exclude other writers now.
                 let locks = &mut self.state.borrow_mut().locked;
                 for write in &share.writes {
                     if locks.get(&write.key).is_some_and(|lock| kept < lock.token) {
@@ -257,6 +264,8 @@ impl Transaction {
     pub async fn append(&self, mut writes: Vec<RowWrite>) -> Result<Vec<RowWrite>, TxnError> {
         self.check_space(|| true)?;
         self.timestamp().await?;
+
+        // A batch must be sorted, and cannot contain a key twice.
         if !writes.is_sorted_by(|a, b| a.key < b.key) {
             writes.sort_by(|a, b| a.key.cmp(&b.key));
             if writes.windows(2).any(|pair| pair[0].key == pair[1].key) {
@@ -273,29 +282,34 @@ impl Transaction {
         };
         let _permit =
             self.source.permit(WindowKind::Batches, writes.iter().map(row_bytes).sum()).await?;
+
+        // Send each data shard the rows in its range of hashes.
         let described = |shard: &ShardDescriptor| (shard.id, shard.hashes, None);
         let mut rest: Vec<_> =
             self.source.router.cache().map().shards()[1..].iter().rev().map(described).collect();
         let mut refused = Vec::new();
         while let Some((shard, hashes, at)) = rest.pop() {
-            let own: Vec<&RowWrite> =
+            let shard_writes: Vec<&RowWrite> =
                 writes.iter().filter(|write| hashes.contains(write.hash)).collect();
             let at = match at {
                 Some(at) => at,
-                None if own.is_empty() => continue,
+                None if shard_writes.is_empty() => continue,
                 None => self.begin_append(shard).await?,
             };
-            match self.append_batch(shard, index_ref, &own, at).await {
+            match self.append_batch(shard, index_ref, &shard_writes, at).await {
                 Ok(is_stored) => refused.extend((!is_stored).then_some(hashes)),
-                Err(TxnError::Retired) => rest.extend(
-                    self.descendants(shard)?
-                        .into_iter()
-                        .map(|(child, own)| (child, own.common(hashes), Some(at))),
-                ),
+                // The shard was replaced. Its successors get the rows, at the same timestamp.
+                Err(TxnError::Retired) => {
+                    rest.extend(self.descendants(shard)?.into_iter().map(
+                        |(child, child_hashes)| (child, child_hashes.common(hashes), Some(at)),
+                    ))
+                }
                 Err(error) => return Err(error),
             }
         }
         self.state.borrow_mut().spill.incomplete = None;
+
+        // Return the rows of the shards that have refused their batch.
         writes.retain(|write| refused.iter().any(|hashes| hashes.contains(write.hash)));
         Ok(writes)
     }

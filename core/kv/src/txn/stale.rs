@@ -58,7 +58,8 @@ impl TxnSource {
 
     /// Returns as soon as a majority is reachable, or after the time that a request waits for a leader.
     pub async fn return_of_majority(&self) {
-        let (clock, deadline) = (self.router.clock(), self.deadline());
+        let clock = self.router.clock();
+        let deadline = self.deadline();
         while self.lacks_majority() && clock.now().mono < deadline {
             clock.sleep(POLL_EVERY).await;
         }
@@ -79,8 +80,8 @@ impl TxnSource {
 
     /// Records what the replicas of a node can read.
     pub fn note_readable(&self, node: NodeId, readable: ReadableShards) {
-        let (now, reports) =
-            (self.router.clock().now().mono, &mut self.common.stale.lock().reports);
+        let now = self.router.clock().now().mono;
+        let reports = &mut self.common.stale.lock().reports;
         reports.insert(node, (now, readable));
         reports.retain(|other, (at, _)| {
             *other == self.node || now.since(*at) < knob::stale_report_ttl()
@@ -122,7 +123,8 @@ impl TxnSource {
             return self.stale_snapshot(age_max);
         }
         let stale = &mut *self.common.stale.lock();
-        let (now, floor) = (self.router.clock().now().mono, stale.floor);
+        let now = self.router.clock().now().mono;
+        let floor = stale.floor;
         let is_within = |asked: Mono, age: Duration| floor <= asked && now.since(asked) <= age;
         let grants = &stale.grants;
         let closed = stale.snapshot.filter(|(_, asked)| is_within(*asked, age_max));

@@ -156,7 +156,9 @@ impl Transaction {
         }
         let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         for shard in shards {
-            let (index_ref, lock, wait) = (request.index_ref, request.lock, request.wait);
+            let index_ref = request.index_ref;
+            let lock = request.lock;
+            let wait = request.wait;
             let versions = self
                 .read_keys(shard, index_ref, &others.keys, Locking { mode: lock, wait }, command)
                 .await?;
@@ -222,7 +224,9 @@ impl Transaction {
         }
         let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         for shard in shards {
-            let (index_ref, lock, wait) = (request.index_ref, request.lock, request.wait);
+            let index_ref = request.index_ref;
+            let lock = request.lock;
+            let wait = request.wait;
             let versions = self
                 .lock_newest(shard, index_ref, &others.keys, Locking { mode: lock, wait }, command)
                 .await?;
@@ -307,9 +311,9 @@ impl Transaction {
         let state = self.state.borrow();
         for (at, key) in keys.iter().enumerate() {
             match state.buffer.as_of(key, command) {
-                Some(own) => {
+                Some(own_write) => {
                     let found = |row| Found { key: key.clone(), row, version: None };
-                    rows[at] = own.row.clone().map(found);
+                    rows[at] = own_write.row.clone().map(found);
                 }
                 None => others.push(key.clone(), at),
             }
@@ -368,7 +372,8 @@ impl Transaction {
         let (shard, ReadPoint { at, last_batch }) =
             self.target_now(index_ref, route, key, command)?;
         self.may_lock_in(shard);
-        let (txn, keys) = (self.as_ref(), vec![key.clone()]);
+        let txn = self.as_ref();
+        let keys = vec![key.clone()];
         let body = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
         let (version, token) = match self.source.router.try_send(shard, RequestBody::Get(body))? {
             Ok(ShardResponse::Versions { mut versions, mut tokens }) => {
@@ -457,7 +462,8 @@ impl Transaction {
     ) -> Result<Versions, TxnError> {
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let body = |wait| {
-            let (txn, keys) = (self.as_ref(), keys.to_vec());
+            let txn = self.as_ref();
+            let keys = keys.to_vec();
             RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
         };
         let response = match self.take_read_ahead(keys, lock, at) {
@@ -500,6 +506,8 @@ impl Transaction {
         let slices = Slices::new(wait, clock.now().mono);
         let mut reported = None;
         let _waiting = (lock != LockMode::None).then(|| self.begin_wait(shard));
+
+        // Wait in slices. After each one, report the wait for deadlock detection across shards.
         let result = loop {
             let wait = slices.next(clock.now().mono, self.slice_max(shard, reported.is_some()));
             let deadline = self.source.deadline();
@@ -519,6 +527,8 @@ impl Transaction {
                 }
             }
         };
+
+        // Withdraw the report.
         if reported.is_some() {
             Box::pin(self.name_blockers(Vec::new())).await?;
         }

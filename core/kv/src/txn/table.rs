@@ -395,9 +395,11 @@ impl Transaction {
         lock: LockMode,
         wait: LockWait,
     ) -> Result<LockToken, TxnError> {
-        let (txn, keys) = (self.as_ref(), vec![key]);
+        let txn = self.as_ref();
+        let keys = vec![key];
         let body = |wait| {
-            let (index_ref, keys) = (TABLE_LOCKS, keys.clone());
+            let index_ref = TABLE_LOCKS;
+            let keys = keys.clone();
             RequestBody::Get(GetBody {
                 txn,
                 index_ref,
@@ -426,7 +428,8 @@ impl Transaction {
     ) -> Result<(), TxnError> {
         let router = &self.source.router;
         let left = || until.since(router.clock().now().mono);
-        let (txn, mut named) = (self.id, false);
+        let txn = self.id;
+        let mut named = false;
         let close = || {
             let slice_ms = Wait::slice_ms(knob::lock_slice().min(left()));
             RequestBody::CloseTable(CloseBody { table, from, txn, slice_ms })
@@ -470,7 +473,8 @@ impl Transaction {
     /// As [`Self::fence_table`].
     pub async fn fence_tables(&self, all: &[IndexRef]) -> Result<(), TxnError> {
         let at = self.timestamp().await?;
-        let (mut versions, mut requests) = (BTreeMap::new(), Vec::new());
+        let mut versions = BTreeMap::new();
+        let mut requests = Vec::new();
         for (number, index_ref) in all.iter().enumerate() {
             let fence = FenceBody {
                 table: index_ref.table,
@@ -505,10 +509,11 @@ impl Transaction {
 impl State {
     /// Lets the earlier writes and locks of the transaction pass its own fences. The commit sends both to their shards again.
     fn pass_fences(&mut self, versions: &BTreeMap<TableId, u32>) {
-        for own in
+        for index_ref in
             self.buffer.index_refs().chain(self.locked.values_mut().map(|lock| &mut lock.index_ref))
         {
-            own.version = own.version.max(versions.get(&own.table).copied().unwrap_or(0));
+            index_ref.version =
+                index_ref.version.max(versions.get(&index_ref.table).copied().unwrap_or(0));
         }
     }
 }

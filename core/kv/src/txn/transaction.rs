@@ -89,7 +89,8 @@ impl Locked {
         token: LockToken,
         seen: Option<Timestamp>,
     ) -> Self {
-        let (purpose, valid_to) = (Purpose::Row, Timestamp::ZERO);
+        let purpose = Purpose::Row;
+        let valid_to = Timestamp::ZERO;
         let excludes_writers = !mode.is_compatible(LockMode::NoKeyExclusive);
         Self { shard, index_ref, token, seen, purpose, valid_to, is_moved: false, excludes_writers }
     }

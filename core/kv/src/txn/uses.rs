@@ -86,7 +86,8 @@ impl TableUses {
     /// Returns the tables that a transaction uses, and those that it has closed. The last value is `true` for the
     /// closed ones.
     pub(super) fn of(&self, txn: TxnId) -> Vec<(TableId, TableUse, bool)> {
-        let (uses, closed) = (self.uses.borrow(), self.closed.borrow());
+        let uses = self.uses.borrow();
+        let closed = self.closed.borrow();
         let used = uses.get(&txn.number).into_iter().flat_map(|(_, tables)| tables);
         let closed = closed.iter().filter(|(_, closed)| closed.by == txn);
         let used = used.map(|(table, what)| (*table, *what, false));
@@ -154,15 +155,16 @@ impl TableUses {
 
     /// Opens a table after the end of the schema change.
     pub(super) fn open(&self, table: TableId) {
-        if let Some(own) = self.closed.borrow_mut().remove(&table) {
-            self.closing_order.borrow_mut().remove(&own.number);
+        if let Some(closure) = self.closed.borrow_mut().remove(&table) {
+            self.closing_order.borrow_mut().remove(&closure.number);
         }
     }
 
     /// A table stays closed until its next use, which a dropped one never has. So the oldest one is evicted.
     fn add_closed(&self, table: TableId, by: TxnId, from: TableUse) {
         self.open(table);
-        let (mut closed, mut order) = (self.closed.borrow_mut(), self.closing_order.borrow_mut());
+        let mut closed = self.closed.borrow_mut();
+        let mut order = self.closing_order.borrow_mut();
         if knob::closed_tables_max() <= closed.len()
             && let Some((_, oldest)) = order.pop_first()
         {

@@ -144,10 +144,11 @@ impl Transaction {
     /// [`LOCK_TAKEN`] if another transaction has the lock of a row that this one has locked and written.
     pub(super) async fn renew_locks(&self, share: &Share) -> Result<(), TxnError> {
         let was_locked = |write: &&ShardWrite| {
-            self.state.borrow().locked.get(&write.key).is_some_and(|own| own.excludes_writers)
+            self.state.borrow().locked.get(&write.key).is_some_and(|lock| lock.excludes_writers)
         };
         let writes = Vec::from_iter(share.writes.iter().filter(was_locked).cloned());
-        let (router, deadline) = (&self.source.router, self.source.deadline());
+        let router = &self.source.router;
+        let deadline = self.source.deadline();
         for writes in in_requests(&writes) {
             // An empty slice joins no queue. Unlike `Wait::No`, it has another error for the reads of a prepared transaction.
             let body =
@@ -163,9 +164,11 @@ impl Transaction {
     }
 
     fn lock_request(&self, writes: &[ShardWrite], lock: LockMode, wait: Wait) -> RequestBody {
-        let (txn, at) = (self.as_ref(), self.read_timestamp());
+        let txn = self.as_ref();
+        let at = self.read_timestamp();
         let keys = writes.iter().map(|write| write.key.clone()).collect();
-        let (index_ref, last_batch) = (writes[0].index_ref, Timestamp::MAX);
+        let index_ref = writes[0].index_ref;
+        let last_batch = Timestamp::MAX;
         RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
     }
 

@@ -59,9 +59,9 @@ impl Drop for Permit<'_> {
         if source.cells.is_storage() {
             source.window(kind).leave(number);
         } else {
-            source
-                .cells
-                .send(STORAGE_CELL, move |own: Rc<TxnSource>| own.window(kind).leave(number));
+            source.cells.send(STORAGE_CELL, move |storage_source: Rc<TxnSource>| {
+                storage_source.window(kind).leave(number)
+            });
         }
     }
 }
@@ -81,10 +81,10 @@ impl TxnSource {
         kind: WindowKind,
         bytes: usize,
     ) -> Result<Option<Permit<'_>>, TxnError> {
-        let enter = move |own: Rc<Self>| async move {
+        let enter = move |storage_source: Rc<Self>| async move {
             match kind {
-                WindowKind::Commits => own.window(kind).enter_in_time(bytes).await,
-                WindowKind::Batches => Ok(own.window(kind).enter(bytes).await),
+                WindowKind::Commits => storage_source.window(kind).enter_in_time(bytes).await,
+                WindowKind::Batches => Ok(storage_source.window(kind).enter(bytes).await),
             }
         };
         let number = match self.cells.is_storage() || !WriteWindow::is_large(bytes) {
@@ -133,7 +133,8 @@ impl WriteWindow {
         let _first = self.queue.lock().await;
         self.first_arrived.set(arrived);
         while knob::write_window_bytes() <= self.bytes.get() {
-            let oldest = self.permits.borrow().first_key_value().map(|(at, own)| (*at, own.0));
+            let oldest =
+                self.permits.borrow().first_key_value().map(|(at, permit)| (*at, permit.0));
             let Some((number, end)) = oldest else { break };
             crate::mark!(WriteHeld);
             let returned = self.returned.borrow().wait();
@@ -154,7 +155,8 @@ impl WriteWindow {
     ///
     /// [`TxnError::Overloaded`] after that time, or at once if an earlier writer has waited for half of it.
     async fn enter_in_time(&self, bytes: usize) -> Result<Option<u64>, TxnError> {
-        let (longest, now) = (knob::write_wait_max(), self.clock.now().mono);
+        let longest = knob::write_wait_max();
+        let now = self.clock.now().mono;
         let is_behind = 0 < self.waiting() && longest / 2 <= now.since(self.first_arrived.get());
         if is_behind && Self::is_large(bytes) {
             return Err(TxnError::Overloaded);
@@ -189,7 +191,8 @@ mod tests {
         let window = Rc::new(WriteWindow::new(stepper.handle().clone()));
         let outcomes = Rc::new(RefCell::new(vec![Err(u128::MAX); writers.len()]));
         for (at, &(arrival, duration, bytes)) in writers.iter().enumerate() {
-            let (window, outcomes) = (Rc::clone(&window), Rc::clone(&outcomes));
+            let window = Rc::clone(&window);
+            let outcomes = Rc::clone(&outcomes);
             stepper.spawn(async move {
                 window.clock.sleep(Duration::from_millis(arrival)).await;
                 let permit = window.enter_in_time(bytes).await;
@@ -217,7 +220,8 @@ mod tests {
 
     #[test]
     fn a_stalled_shard_leads_to_refusals() {
-        let (all, long) = (knob::write_window_bytes(), 60_000);
+        let all = knob::write_window_bytes();
+        let long = 60_000;
         let mut writers = Vec::from_iter((0..7).map(|at| (at * 10, long, all)));
         writers.extend([(5_500, 1, all), (5_500, 1, 100)]);
         let admitted = [0, 2_000, 4_000, 6_000, 8_000, 10_000].map(Ok);

@@ -105,6 +105,7 @@ impl Transaction {
     }
 
     async fn check_free(&self, inserts: Vec<&RowWrite>) -> Result<BTreeMap<Key, Expect>, TxnError> {
+        // Group the inserts by shard and index, so that each group is read together.
         let mut groups: BTreeMap<(ShardId, u32, u32), Vec<&RowWrite>> = BTreeMap::new();
         for write in inserts {
             let shard = self.source.router.cache().map().route_row(write.index_ref, write.hash);
@@ -151,6 +152,7 @@ impl Transaction {
             if is_serializable && self.read_timestamp() < newest {
                 self.advance(newest).await?;
             }
+            // A live row is a duplicate. Otherwise the commit expects the version that was found.
             for (write, version) in group.iter().zip(versions) {
                 let seen = version.as_ref().map(|version| version.at);
                 if let Some(version) = version

@@ -24,7 +24,8 @@ impl Finalize {
     }
 
     fn apply(&self, shared: &Shared, topology: &mut Topology) -> Result<ClusterVersion, SqlError> {
-        let (newest, health) = (shared.config.version_max, shared.recovery.health.borrow());
+        let newest = shared.config.version_max;
+        let health = shared.recovery.health.borrow();
         if let Some(number) = self.without.iter().find(|number| topology.named(**number).is_none())
         {
             return Err(refused(format!("the cluster has no node {number}")));
@@ -32,6 +33,8 @@ impl Finalize {
         if newest <= topology.version {
             return Ok(topology.version);
         }
+
+        // Every other member must support the version. A silent one that `--without` names begins to leave instead.
         let others = topology.members().filter(|(node, _)| *node != shared.me());
         let mut obstacles = Vec::new();
         for (node, state) in others.map(|(node, record)| (node, record.state)).collect::<Vec<_>>() {
@@ -49,6 +52,8 @@ impl Finalize {
                 }
             }
         }
+
+        // Raise the version only if there is no obstacle.
         if !obstacles.is_empty() {
             let obstacles = obstacles.join("; ");
             return Err(refused(format!("cannot finalize version {newest}: {obstacles}")));
@@ -71,7 +76,8 @@ impl SetFactor {
     }
 
     fn apply(self, shared: &Shared, topology: &mut Topology) -> Result<(), SqlError> {
-        let (Self(factor), reports) = (self, moves::reports(shared));
+        let Self(factor) = self;
+        let reports = moves::reports(shared);
         if !(1..=FACTOR_MAX).contains(&factor) {
             return Err(refused(format!("the replication factor must be from 1 to {FACTOR_MAX}")));
         }

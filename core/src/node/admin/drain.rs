@@ -102,9 +102,12 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
             on_progress(progress);
         }
     };
+
+    // Wait a limited time for the sessions to end.
     loop {
         let now = shared.step.now().mono;
-        let sessions = shared.instance.borrow().as_ref().map_or(0, |it| it.session_count());
+        let sessions =
+            shared.instance.borrow().as_ref().map_or(0, |instance| instance.session_count());
         if sessions == 0 || began + knob::drain_sessions_wait() <= now {
             break;
         }
@@ -116,6 +119,8 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
         let barrier = shared.cells.ask_all(async |_: Rc<TxnSource>| ());
         let _ = shared.step.timeout(knob::broadcast_wait(), barrier).await;
     }
+
+    // Transfer the leaderships, and wait a limited time until other nodes have them.
     let hosts = shared.all_hosts();
     let mut leaving: Vec<_> =
         hosts.iter().filter(|host| monitor::fail_over(shared, host).is_some()).collect();
@@ -124,6 +129,8 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
         shared.step.sleep(Duration::from_millis(10)).await;
         leaving.retain(|host| host.group.leader().is_none_or(|leader| leader == shared.me()));
     }
+
+    // Flush the stores.
     for (flushed, host) in hosts.iter().enumerate() {
         report(shared.step.now().mono, DrainProgress::Stores(hosts.len() - flushed));
         host.flush().await;

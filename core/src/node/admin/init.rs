@@ -68,6 +68,8 @@ async fn create(
     let Init { timeout, cluster_id, superuser } = init;
     let until = shared.step.now().mono + timeout;
     let mut reported = Vec::new();
+
+    // Wait until all nodes have answered. A repeated request finds that the cluster already exists.
     let record = loop {
         if shared.membership.borrow().has_cluster(cluster_id) {
             break None;
@@ -90,6 +92,8 @@ async fn create(
         }
         shared.step.sleep(CHECK_EVERY).await;
     };
+
+    // Store the record of the new cluster, and start it.
     if let Some(record) = record {
         bootstrap::persist(shared, record).await;
         reply.progress(InitProgress::Created);
@@ -97,6 +101,8 @@ async fn create(
         let starting = Rc::clone(shared);
         shared.step.spawn_detached(async move { bootstrap::start_cluster(&starting).await });
     }
+
+    // Wait until the node accepts SQL.
     while !shared.serving.get() {
         if until <= shared.step.now().mono {
             return Err(refused(

@@ -29,7 +29,8 @@ pub struct Pulse {
 
 impl GetPulse {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
-        let (node, incarnation) = (shared.me(), shared.incarnation.get());
+        let node = shared.me();
+        let incarnation = shared.incarnation.get();
         reply.answer(Ok(Pulse { node, incarnation, revision: shared.topology().revision }));
     }
 }
@@ -54,8 +55,8 @@ pub struct ClusterLayout {
 impl GetLayout {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
         reply.answer_later(shared, async |shared, _| {
-            let (topology, mut silence) =
-                (Topology::clone(&shared.topology()), moves::reports(shared).silence);
+            let topology = Topology::clone(&shared.topology());
+            let mut silence = moves::reports(shared).silence;
             silence.retain(|node, time| *node != shared.me() && *time < knob::live_silence_max());
             let peers = Vec::from_iter(silence.into_keys());
             let others = shared

@@ -25,7 +25,8 @@ impl MergeShards {
     }
 
     async fn merge(self, shared: &Rc<Shared>) -> Result<Merge, SqlError> {
-        let (Self(shards), began) = (self, shared.step.now().mono);
+        let Self(shards) = self;
+        let began = shared.step.now().mono;
         let waited = || shared.step.now().mono.since(began);
         let before = topology::read(shared).await?;
         let exist = shards.iter().all(|shard| before.shards.contains_key(shard));

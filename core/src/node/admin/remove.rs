@@ -70,7 +70,8 @@ impl RemoveNode {
             }
             Ok(topology.shards_on(node).len())
         };
-        let (total, mut reported) = (topology::edit(shared, mark).await?, None);
+        let total = topology::edit(shared, mark).await?;
+        let mut reported = None;
         while shared.step.now().mono < until {
             let topology = shared.topology();
             let (left, obstacle) = match topology.state(node) {

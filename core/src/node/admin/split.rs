@@ -30,7 +30,8 @@ impl SplitShard {
     }
 
     async fn split(self, shared: &Rc<Shared>) -> Result<Split, SqlError> {
-        let (Self { shard, border }, before) = (self, topology::read(shared).await?);
+        let Self { shard, border } = self;
+        let before = topology::read(shared).await?;
         if let Some([low, high]) = before
             .split_of(shard)
             .filter(|_| !before.shards.contains_key(&shard))

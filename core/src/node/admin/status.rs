@@ -165,7 +165,10 @@ pub(in super::super) fn known_status(shared: &Shared) -> ClusterStatus {
     let membership = shared.membership.borrow();
     let now = shared.step.now().mono;
     let timeout = shared.config.liveness_timeout;
-    let (topology, health) = (shared.topology(), shared.recovery.health.borrow());
+    let topology = shared.topology();
+    let health = shared.recovery.health.borrow();
+
+    // A node is live if its last message is recent enough.
     let nodes = membership.members().into_iter().map(|(id, member)| {
         let heard = membership.peers.get(&id).and_then(|peer| peer.heard);
         let silence = heard.map(|at| now.since(at));
@@ -184,6 +187,8 @@ pub(in super::super) fn known_status(shared: &Shared) -> ClusterStatus {
             },
         }
     });
+
+    // Only the shards with a replica on this node are listed.
     let hosts = shared.hosts.borrow();
     let shards = hosts.values().map(|host| shard_status(host)).collect();
     ClusterStatus {
@@ -210,6 +215,8 @@ fn shard_status(host: &ShardHost) -> ShardStatus {
     let last = index(raft.last_log);
     let me = host.group.config().node;
     let snapshots = host.group.transfers();
+
+    // The progress of another replica is the index that it has acknowledged to this node.
     let replicas = raft.membership.membership.members.keys().map(|node| {
         let (role, matched) = if *node == me {
             (role_name(raft.role), last)

@@ -100,6 +100,6 @@ impl SessionCell {
         // The tasks that renew advisory locks and follow the catalog never end.
         let tasks = ("tasks of a session cell", 2 < self.proxy.step.task_count());
         let calls = ("calls of a session cell", 0 < self.proxy.cells.call_count());
-        source.iter().flat_map(|own| own.leftovers()).chain([tasks, calls]).collect()
+        source.iter().flat_map(|source| source.leftovers()).chain([tasks, calls]).collect()
     }
 }

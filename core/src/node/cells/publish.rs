@@ -65,7 +65,9 @@ pub(in crate::node) struct PublishedState {
 
 /// Creates the source of transactions in each cell. Returns that of the storage cell.
 pub(in crate::node) fn start_transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
-    let (node, incarnation, common) = (shared.me(), shared.incarnation.get(), Arc::default());
+    let node = shared.me();
+    let incarnation = shared.incarnation.get();
+    let common = Arc::default();
     let config = TxnConfig { spill_bytes: shared.config.spill_bytes, ..TxnConfig::default() };
     let create = move |calls: Rc<dyn ShardCalls>,
                        cells: &Rc<CellLinks>,
@@ -82,12 +84,12 @@ pub(in crate::node) fn start_transactions(shared: &Rc<Shared>, map: ShardMap) ->
         source
     };
     let create_there = create.clone();
-    shared.cells.broadcast(move |own: Rc<NodeProxy>| {
-        own.source.replace(Some(create_there(
-            own.calls.clone(),
-            &own.cells,
-            &own.step,
-            &own.outbox,
+    shared.cells.broadcast(move |proxy: Rc<NodeProxy>| {
+        proxy.source.replace(Some(create_there(
+            proxy.calls.clone(),
+            &proxy.cells,
+            &proxy.step,
+            &proxy.outbox,
         )));
     });
     create(Rc::new(NodeCalls(Rc::downgrade(shared))), &shared.cells, &shared.step, &shared.outbox)
@@ -100,9 +102,13 @@ pub(in crate::node) fn start_sql(
     record: &ClusterRecord,
 ) -> Rc<Instance> {
     let ClusterRecord { id: cluster, secret: cluster_secret, .. } = *record;
-    let (node, incarnation, core) = (shared.me(), shared.incarnation.get(), shared.config.clone());
-    let (server, common) =
-        (shared.tuning.borrow().sql.clone(), CommonServices::new(shared.step.now().wall));
+    let node = shared.me();
+    let incarnation = shared.incarnation.get();
+    let core = shared.config.clone();
+    let server = shared.tuning.borrow().sql.clone();
+    let common = CommonServices::new(shared.step.now().wall);
+
+    // The cells share one configuration. Only the seed and the access to the node differ.
     let config = move |seed: u64, node_services: Rc<dyn NodeServices>| InstanceConfig {
         node,
         incarnation,
@@ -120,13 +126,17 @@ pub(in crate::node) fn start_sql(
         node_services,
         common,
     };
+
+    // Send the settings to the session cells, then let each create its server.
     settings(shared);
     for cell in shared.cells.others() {
-        let (config, seed) = (config.clone(), shared.rng.borrow_mut().next_u64());
-        shared.cells.send(cell, move |own: Rc<NodeProxy>| {
-            let create =
-                |source| Instance::new(config(seed, own.calls.clone()), source, own.step.clone());
-            own.instance.replace(own.source.borrow().clone().map(create));
+        let config = config.clone();
+        let seed = shared.rng.borrow_mut().next_u64();
+        shared.cells.send(cell, move |proxy: Rc<NodeProxy>| {
+            let create = |source| {
+                Instance::new(config(seed, proxy.calls.clone()), source, proxy.step.clone())
+            };
+            proxy.instance.replace(proxy.source.borrow().clone().map(create));
         });
     }
     let seed = shared.rng.borrow_mut().next_u64();
@@ -140,9 +150,9 @@ pub(in crate::node) fn start_sql(
 /// Sends the configured settings.
 pub(in crate::node) fn settings(shared: &Shared) {
     let configured = shared.configured.borrow().clone();
-    shared.cells.broadcast(move |own: Rc<NodeProxy>| {
-        own.calls.configured.replace(configured);
-        own.apply_settings();
+    shared.cells.broadcast(move |proxy: Rc<NodeProxy>| {
+        proxy.calls.configured.replace(configured);
+        proxy.apply_settings();
     });
 }
 
@@ -165,19 +175,31 @@ pub(in crate::node) fn service(shared: &Shared, is_serving: bool) {
 fn changes(shared: &Shared) {
     let Some(source) = &*shared.txns.borrow() else { return };
     let cache = source.router().cache();
+
+    // Send the topology if it was replaced.
     if !Rc::ptr_eq(&shared.published.topology.replace(shared.topology()), &shared.topology()) {
         let topology = Topology::clone(&shared.topology());
-        shared.cells.broadcast(move |own: Rc<NodeProxy>| {
-            own.source.borrow().iter().for_each(|own| own.router().cache().follow(&topology));
-            own.calls.topology.replace(Rc::new(topology));
+        shared.cells.broadcast(move |proxy: Rc<NodeProxy>| {
+            proxy
+                .source
+                .borrow()
+                .iter()
+                .for_each(|cell_source| cell_source.router().cache().follow(&topology));
+            proxy.calls.topology.replace(Rc::new(topology));
         });
     }
+
+    // Send the leaders if one has changed.
     if cache.take_change() {
         let leaders = Arc::new(cache.leaders());
-        shared.cells.broadcast(move |own: Rc<TxnSource>| {
-            leaders.iter().for_each(|(shard, node)| own.router().cache().set_leader(*shard, *node));
+        shared.cells.broadcast(move |cell_source: Rc<TxnSource>| {
+            leaders
+                .iter()
+                .for_each(|(shard, node)| cell_source.router().cache().set_leader(*shard, *node));
         });
     }
+
+    // Send the condition of the node if it differs from the last one.
     let condition = NodeCondition {
         incarnation: shared.incarnation.get(),
         lacks_majority: source.lacks_majority(),
@@ -188,13 +210,13 @@ fn changes(shared: &Shared) {
     };
     if condition != *shared.published.condition.borrow() {
         shared.published.condition.replace(condition.clone());
-        shared.cells.broadcast(move |own: Rc<NodeProxy>| {
-            if let Some(source) = &*own.source.borrow() {
+        shared.cells.broadcast(move |proxy: Rc<NodeProxy>| {
+            if let Some(source) = &*proxy.source.borrow() {
                 source.begin_life(condition.incarnation);
                 source.set_lacks_majority(condition.lacks_majority);
                 source.lack_of_space.replace(condition.lack_of_space.clone());
             }
-            own.calls.condition.replace(condition);
+            proxy.calls.condition.replace(condition);
         });
     }
 }
@@ -204,15 +226,19 @@ pub(in crate::node) fn overview(shared: &Rc<Shared>) {
     if !shared.cells.has_others() || shared.published.is_sending_overview.replace(true) {
         return;
     }
-    let (calls, node) = (NodeCalls(Rc::downgrade(shared)), Rc::clone(shared));
-    let (alarms, segments) = (calls.alarms(), calls.log_segments());
+    let calls = NodeCalls(Rc::downgrade(shared));
+    let node = Rc::clone(shared);
+    let alarms = calls.alarms();
+    let segments = calls.log_segments();
     let overview = Arc::new(NodeOverview { reports: moves::reports(shared), alarms, segments });
     // A cell may have dropped a leader after a timeout, although this cell has kept it.
-    shared.txns.borrow().iter().for_each(|own| own.router().cache().note_change());
-    let take = move |own: Rc<NodeProxy>| async move {
-        own.calls.overview.replace(overview);
-        let instance = own.instance.borrow();
-        Vec::from_iter(instance.iter().flat_map(|own| own.services.notifier.take_reports()))
+    shared.txns.borrow().iter().for_each(|source| source.router().cache().note_change());
+    let take = move |proxy: Rc<NodeProxy>| async move {
+        proxy.calls.overview.replace(overview);
+        let instance = proxy.instance.borrow();
+        Vec::from_iter(
+            instance.iter().flat_map(|instance| instance.services.notifier.take_reports()),
+        )
     };
     let asked = join_all(
         shared.cells.others().map(|to| shared.cells.ask(to, TaskClass::System, take.clone())),

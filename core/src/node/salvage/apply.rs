@@ -35,11 +35,13 @@ pub(in super::super) async fn apply(
     directory: &Directory,
     inventories: &[Inventory],
 ) -> Result<(), String> {
-    let (plan, me, cluster) = (SalvagePlan::of(inventories)?, shared.me(), cluster_of(shared)?);
+    let plan = SalvagePlan::of(inventories)?;
+    let me = shared.me();
+    let cluster = cluster_of(shared)?;
     let is_own = |inventory: &Inventory| {
         inventory.node == me && [inventory.cluster, plan.cluster].contains(&cluster.id)
     };
-    let Some(own) = inventories.iter().find(|inventory| is_own(inventory)) else {
+    let Some(local_inventory) = inventories.iter().find(|inventory| is_own(inventory)) else {
         return Err(format!("the inventory of this data directory, of {me}, is missing"));
     };
     let mut kept = Vec::new();
@@ -54,7 +56,7 @@ pub(in super::super) async fn apply(
     others.extend(directory.groups.keys().chain(&directory.stores));
     others.retain(|shard| kept.iter().all(|(salvage, _)| salvage.shard != *shard));
     for shard in &others {
-        let ends = [own.replicas.get(shard).map(|remains| remains.last), None];
+        let ends = [local_inventory.replicas.get(shard).map(|remains| remains.last), None];
         open_unchanged(shared, directory, *shard, ends).await?;
     }
     let record = ClusterRecord { id: plan.cluster, ..cluster };
@@ -112,7 +114,10 @@ async fn keep(
     salvage: &ShardSalvage,
     opened: Option<Opened>,
 ) -> Result<(), StorageError> {
-    let (shard, store) = (salvage.shard, store_of(shared, salvage.shard));
+    let shard = salvage.shard;
+    let store = store_of(shared, salvage.shard);
+
+    // A shard without a surviving replica begins with an empty store.
     let Opened { machine, tail } = match opened {
         Some(opened) => opened,
         None => {
@@ -121,10 +126,14 @@ async fn keep(
             Opened { machine: machine.map_err(|_| StorageError::Missing)?, tail: Vec::new() }
         }
     };
+
+    // Apply the rest of the log, whether it was committed or not.
     let write = |entries: &[ApplyEntry]| {
         machine.apply(entries).0.into_iter().for_each(|batch| store.write(batch))
     };
     tail.chunks(limit::APPEND_ENTRIES_MAX).for_each(write);
+
+    // Add two entries: the new membership and a command of the new term. An earlier run may have applied them.
     let added = first_added(plan, salvage);
     let last = LogPosition { index: added.index + 1, ..added };
     if machine.applied_position() != Some(last) {
@@ -142,6 +151,8 @@ async fn keep(
             ApplyEntry { position: last, payload: ApplyPayload::Command(command) },
         ]);
     }
+
+    // Make the store durable before its log is purged.
     store.flush().await?;
     let record =
         ReplicaRecord { members: Some(machine.applied().membership), ..ReplicaRecord::default() };
@@ -171,6 +182,8 @@ async fn system_parts(
     if salvage.loss == Loss::Nothing {
         return Ok(parts);
     }
+
+    // Entries of the system shard may be lost. Read the newest rows of the counters and the sequences.
     let mut rows = BTreeMap::<Key, Bytes>::new();
     for table in NUMBER_TABLES {
         let mut rest = Some(table.span());
@@ -188,6 +201,8 @@ async fn system_parts(
             rest = resume;
         }
     }
+
+    // Skip the numbers that the lost entries may have given out.
     let header =
         VersionHeader { schema: NUMBER_TABLES[0].index_ref().version, ..VersionHeader::default() };
     let write = |(key, row): (Key, Bytes)| VersionWrite {

@@ -70,6 +70,7 @@ impl SalvagePlan {
     ///
     /// A sentence for the operator if the nodes cannot form a cluster, or need no recovery.
     pub fn of(inventories: &[Inventory]) -> Result<Self, String> {
+        // Choose a replica for each shard, starting from the topology of the longest system shard.
         let mut survivors = Survivors::new(inventories)?;
         let system = survivors.all[&survivors.system];
         let first = ShardMap::initial(system.first_shards.clamp(1, DATA_SHARDS_MAX), &[]);
@@ -81,6 +82,8 @@ impl SalvagePlan {
                     .to_owned(),
             );
         }
+
+        // Remove the lost nodes, and make the survivors active.
         let lost: Vec<NodeId> = topology
             .members()
             .map(|(id, _)| id)
@@ -91,12 +94,16 @@ impl SalvagePlan {
             topology.nodes.entry(*node).or_default().state = NodeState::Active;
             topology.version = topology.version.max(inventory.version);
         }
+
+        // Each shard continues with its chosen replica as the only voter.
         let record = |shard: &ShardSalvage| {
             let settled = Replicas { voters: [shard.node].into(), ..Replicas::default() };
             (shard.shard, ShardRecord { settled, moving: None })
         };
         topology.shards = shards.iter().map(record).collect();
         topology.revision += 1;
+
+        // The new term and timestamp exceed all known ones. The cluster id is a hash, so all nodes compute the same.
         let term = inventories.iter().map(|inventory| inventory.term).max().unwrap_or(0);
         let newest = inventories.iter().map(|inventory| inventory.newest).max().unwrap_or_default();
         let all = postcard::to_allocvec(&survivors.all).map_err(|error| error.to_string())?;
@@ -113,6 +120,7 @@ impl SalvagePlan {
 
 impl<'a> Survivors<'a> {
     fn new(inventories: &'a [Inventory]) -> Result<Self, String> {
+        // The inventories must come from different nodes of one cluster.
         let mut machines = BTreeSet::new();
         for Inventory { node, cluster, .. } in inventories {
             if *cluster != inventories[0].cluster {
@@ -124,6 +132,8 @@ impl<'a> Survivors<'a> {
                 return Err(format!("there are two inventories of node {}", node.machine_number()));
             }
         }
+
+        // The longest replica of the system shard provides the topology.
         let all = inventories.iter().map(|inventory| (inventory.node, inventory)).collect();
         let mut survivors = Self { all, system: NodeId::default(), history: BTreeMap::new() };
         let system = survivors.longest(SYSTEM_SHARD);
@@ -135,6 +145,8 @@ impl<'a> Survivors<'a> {
         {
             return Err(format!("{node} was removed from the cluster before: leave it out"));
         }
+
+        // Collect the splits and merges from the topology and from the surviving replicas.
         let remains = || inventories.iter().flat_map(|inventory| inventory.replicas.values());
         let splits =
             topology.splits.iter().copied().chain(remains().filter_map(|remains| remains.split));
@@ -159,6 +171,7 @@ impl<'a> Survivors<'a> {
     /// Returns the shards that continue those of `init`, and writes their history to a topology. A parent is only used if a part
     /// of its hashes has no newer replica. Each round removes a part of the history, so this ends also for a forged inventory.
     fn cover(&mut self, first: &ShardMap, topology: &mut Topology) -> Vec<ShardSalvage> {
+        // Replay the history. Undo the latest step whose parent has survived and covers a lost shard, then repeat.
         let mut undone = Vec::new();
         let (map, mut history) = loop {
             let mut map = first.clone();
@@ -176,20 +189,24 @@ impl<'a> Survivors<'a> {
                 None => break (map, history),
             }
         };
+
+        // Choose the replica of each shard in the resulting map.
         undone.retain(|step| step.parents().iter().any(|(parent, _)| map.shard(*parent).is_some()));
         let salvage = |shard: &ShardDescriptor| {
-            let mut own = self.salvage(shard.id, shard.hashes);
+            let mut shard_salvage = self.salvage(shard.id, shard.hashes);
             let is_revived =
                 undone.iter().flat_map(Succession::parents).any(|(id, _)| id == shard.id);
             if let Some((_, remains)) = self.longest(shard.id).filter(|_| is_revived) {
                 // The children may have had later writes on the lost nodes.
-                own.loss = Loss::After(remains.written);
+                shard_salvage.loss = Loss::After(remains.written);
             }
-            own
+            shard_salvage
         };
         let shards = map.shards().iter().map(salvage).collect();
         // A split runs again, and a merge is cancelled.
         history.extend(undone.into_iter().filter(|step| matches!(step, Succession::Split(_))));
+
+        // Write the remaining history to the topology.
         history.sort_by_key(Succession::first_child);
         let Topology { splits, merges, .. } = topology;
         (*splits, merges.proposed, merges.decided) = Default::default();

@@ -154,7 +154,8 @@ impl PendingCalls {
     /// declared dead, starts a new one.
     pub(in super::super) fn beat(&self, shared: &Rc<Shared>) {
         let Some(source) = shared.txns.borrow().clone() else { return };
-        let (node, incarnation) = (shared.me(), shared.incarnation.get());
+        let node = shared.me();
+        let incarnation = shared.incarnation.get();
         let body = BeatBody { node, incarnation };
         let now = shared.step.now().mono;
         let deadline = now + knob::heartbeat_timeout();
@@ -184,7 +185,8 @@ fn begin(
     request: Rc<ShardRequest>,
 ) -> Result<LocalBoxFuture<'static, Answer>, ReplicaError> {
     if let RequestBody::Fragment(body) = &request.body {
-        let (instance, body) = (shared.instance.borrow().clone(), body.clone());
+        let instance = shared.instance.borrow().clone();
+        let body = body.clone();
         let services = Rc::clone(&instance.ok_or(ReplicaError::NotReady)?.services);
         return Ok(Box::pin(async move {
             Ok(ShardResponse::Fragment(serve_fragment(&services, &body).await.map(Box::new)))
@@ -193,7 +195,8 @@ fn begin(
     if let Some(inspector) = shared.outbox.inspector.get()
         && let Some(host) = shared.host(request.shard)
     {
-        let (replica, serving) = (Rc::clone(&host.replica), dispatch(shared, Rc::clone(&request))?);
+        let replica = Rc::clone(&host.replica);
+        let serving = dispatch(shared, Rc::clone(&request))?;
         return Ok(inspected::serve(Rc::clone(inspector), replica, request, serving));
     }
     dispatch(shared, request)
@@ -268,7 +271,7 @@ impl ShardCalls for NodeCalls {
             return Box::pin(async { Err(CallError::NotSent) });
         }
         let id = shared.calls.number(&shared);
-        shared.outbox.inspect(|it| it.asked(shared.me(), id));
+        shared.outbox.inspect(|inspector| inspector.asked(shared.me(), id));
         let (sender, receiver) = oneshot::channel();
         let asked = Asked { to, shard: request.shard, waiter: sender };
         shared.calls.asked.borrow_mut().insert(id, asked);
@@ -367,7 +370,8 @@ impl NodeServices for NodeCalls {
     }
 
     fn other_sessions(&self) -> LocalBoxFuture<'static, Vec<SessionView>> {
-        let (shared, mut peers) = (self.0.upgrade(), self.nodes());
+        let shared = self.0.upgrade();
+        let mut peers = self.nodes();
         Box::pin(Critical::new(async move {
             let Some(shared) = shared else {
                 return Vec::new();
@@ -438,7 +442,8 @@ mod tests {
     #[test]
     fn a_new_leader_ends_the_wait_for_the_old_one() {
         let calls = PendingCalls::default();
-        let (old, new) = (NodeId::machine(1), NodeId::machine(2));
+        let old = NodeId::machine(1);
+        let new = NodeId::machine(2);
         let ask = |to, shard| {
             let (waiter, receiver) = oneshot::channel();
             let asked = Asked { to, shard, waiter };
@@ -447,7 +452,8 @@ mod tests {
             receiver
         };
         let stuck = ask(old, ShardId(1));
-        let (fine, elsewhere) = (ask(new, ShardId(1)), ask(old, ShardId(2)));
+        let fine = ask(new, ShardId(1));
+        let elsewhere = ask(old, ShardId(2));
         calls.leader_changed(ShardId(1), new);
         assert!(stuck.now_or_never().is_some_and(|answer| answer.is_err()), "it waits on");
         assert!(fine.now_or_never().is_none() && elsewhere.now_or_never().is_none());

@@ -44,7 +44,8 @@ pub(super) fn try_serve(
     replica: &Replica,
     request: &ShardRequest,
 ) -> Option<Answer> {
-    let (arrival, answer) = (inspector.arrived(replica), replica.try_serve(request)?);
+    let arrival = inspector.arrived(replica);
+    let answer = replica.try_serve(request)?;
     Some(answer.inspect(|response| inspector.served(replica, arrival, &request.body, response)))
 }
 

@@ -49,7 +49,9 @@ impl StateMachine for ShardMachine {
     fn apply(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
         if self.store.condition.is_detached.get() {
             let answers = Vec::from_iter(entries.iter().map(Self::answer_only));
-            self.store.outbox.inspect(|it| it.applied(&self.machine, entries, &answers));
+            self.store
+                .outbox
+                .inspect(|inspector| inspector.applied(&self.machine, entries, &answers));
             return answers;
         }
         let scrub = entries
@@ -87,7 +89,7 @@ impl ShardMachine {
     /// Applies entries to the state in memory and to the store.
     pub(in super::super) fn write(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
         let (batches, answers) = self.machine.apply(entries);
-        self.store.outbox.inspect(|it| it.applied(&self.machine, entries, &answers));
+        self.store.outbox.inspect(|inspector| inspector.applied(&self.machine, entries, &answers));
         for entry in entries.iter().filter(|_| self.shard == SYSTEM_SHARD) {
             if let ApplyPayload::Command(bytes) = &entry.payload {
                 self.store.outbox.add_system_bytes(bytes.len());

@@ -27,7 +27,8 @@ impl Pace {
     pub(super) async fn admit(&self, bytes: usize) {
         let mut left = bytes as u64;
         while 0 < left {
-            let (now, rate) = (self.step.now().mono, self.bytes_per_s.get().max(1));
+            let now = self.step.now().mono;
+            let rate = self.bytes_per_s.get().max(1);
             let part = left.min(rate.div_ceil(PARTS_PER_S));
             self.due.set(self.due.get().max(now) + Duration::from_micros(1_000_000 * part / rate));
             if let Some(wait) = self.due.get().since(now).checked_sub(knob::snapshot_burst()) {

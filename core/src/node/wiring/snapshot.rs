@@ -116,7 +116,8 @@ impl Sink {
 
     pub(in super::super) async fn stage(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
         self.chunks.push(&chunk).map_err(failed)?;
-        let (store, arrived) = (self.target.store.shard, &mut self.arrival);
+        let store = self.target.store.shard;
+        let arrived = &mut self.arrival;
         let answer = self.target.store.outbox.ask(|token| {
             let arrival = *arrived.get_or_insert(token);
             StorageEffect::Stage { token, store, arrival, chunk }
@@ -168,7 +169,8 @@ impl Sink {
         );
         self.target.machine.reload(&pairs).map_err(failed)?;
         self.target.store.condition.set_replacing(false);
-        let (shard, index) = (self.target.store.shard, state.position.map_or(0, |at| at.index));
+        let shard = self.target.store.shard;
+        let index = state.position.map_or(0, |at| at.index);
         let message = format!("{shard}: snapshot installed up to index {index}");
         self.target.store.outbox.log(LogLevel::Info, message);
         *self.target.flushed.borrow_mut() = state;

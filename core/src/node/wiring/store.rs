@@ -30,7 +30,8 @@ impl StoreHandle for OutboxStore {
         &self,
         request: ReadRequest,
     ) -> LocalBoxFuture<'static, Result<ReadReply, StorageError>> {
-        let (shard, condition) = (self.shard, Rc::clone(&self.condition));
+        let shard = self.shard;
+        let condition = Rc::clone(&self.condition);
         if condition.is_detached.get() {
             return Box::pin(async move { Err(condition.refusal(shard)) });
         }
@@ -96,7 +97,8 @@ impl OutboxStore {
 
     /// All pairs of the `Meta` family.
     pub(in super::super) async fn meta(&self) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
-        let (mut pairs, mut start) = (Vec::new(), Key::MIN);
+        let mut pairs = Vec::new();
+        let mut start = Key::MIN;
         loop {
             let request = ReadRequest::Scan {
                 family: Family::Meta,

@@ -18,12 +18,13 @@ fn conflict(one: LockMode, other: LockMode) -> bool {
 impl LockTable {
     /// Describes a broken invariant. The time is linear in the size of the table.
     pub fn inconsistency(&self) -> Option<String> {
-        let (mut holders, mut waiters) = (0, 0);
+        let mut holders = 0;
+        let mut waiters = 0;
         for (key, entry) in &self.locks {
             holders += entry.holders.len();
             waiters += entry.waiters.len();
             let is_listed =
-                entry.waiters.iter().all(|it| self.waiting.get(&it.txn.id) == Some(key));
+                entry.waiters.iter().all(|waiter| self.waiting.get(&waiter.txn.id) == Some(key));
             let problem = entry.problem().or((!is_listed).then_some("an unlisted waiter"));
             if let Some(problem) = problem {
                 return Some(format!("the lock of {key} has {problem}: {:?}", entry.holders));
@@ -43,8 +44,9 @@ impl LockTable {
 
 impl Entry {
     fn problem(&self) -> Option<&'static str> {
-        let is_excluded =
-            |txn, mode| self.holders.iter().any(|it| it.txn != txn && conflict(it.mode, mode));
+        let is_excluded = |txn, mode| {
+            self.holders.iter().any(|holder| holder.txn != txn && conflict(holder.mode, mode))
+        };
         if self.holders.is_empty() {
             Some("no holder")
         } else if self.holders.iter().any(|holder| is_excluded(holder.txn, holder.mode)) {

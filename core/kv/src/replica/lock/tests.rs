@@ -54,7 +54,8 @@ fn row_locks_conflict_as_in_postgresql() {
 
 #[test]
 fn a_request_does_not_wait_for_compatible_ones() {
-    let (mut table, weak) = (LockTable::new(1), LockMode::NoKeyExclusive);
+    let mut table = LockTable::new(1);
+    let weak = LockMode::NoKeyExclusive;
     assert!(granted(request(&mut table, 1, 0, weak)));
     let mut two = wait(request(&mut table, 2, 0, weak));
     assert!(granted(request(&mut table, 3, 0, LockMode::KeyShared)));
@@ -257,10 +258,12 @@ proptest! {
 
 #[test]
 fn an_advisory_lock_expires_only_if_a_later_report_omits_its_holder() {
-    let (mut table, key) = (LockTable::default(), Key::from(ADVISORY_PREFIX.to_vec()));
-    let (holder, waiter) = (txn(5), txn(9));
+    let mut table = LockTable::default();
+    let key = Key::from(ADVISORY_PREFIX.to_vec());
+    let holder = txn(5);
+    let waiter = txn(9);
     let id = |number| TxnId { number, ..holder.id };
-    let _waits = [holder, waiter].map(|own| table.acquire(own, &key, Exclusive, true, Mono::ZERO));
+    let _waits = [holder, waiter].map(|txn| table.acquire(txn, &key, Exclusive, true, Mono::ZERO));
     for (report, mode) in [
         (vec![], Exclusive),
         (vec![id(0)], Exclusive),

@@ -39,7 +39,11 @@ impl Machine {
             ("retirement", *retirement == other.retirement),
             ("freeze", *freeze == other.freeze),
             // The end of a trim is written without a new applied position.
-            ("hashes", inherited.map(|it| it.0) == other.inherited.map(|it| it.0)),
+            (
+                "hashes",
+                inherited.map(|our_inherited| our_inherited.0)
+                    == other.inherited.map(|their_inherited| their_inherited.0),
+            ),
         ];
         parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(name, _)| name)
     }

@@ -35,7 +35,8 @@ pub struct Freeze {
 impl Freeze {
     /// Returns the first members of the child. Its log continues after their position, which is above both parents.
     pub fn first_members([low, high]: &[Rc<Self>; 2]) -> StoredMembership {
-        let (term, index) = (low.at.term.max(high.at.term), low.at.index.max(high.at.index));
+        let term = low.at.term.max(high.at.term);
+        let index = low.at.index.max(high.at.index);
         StoredMembership {
             position: Some(LogPosition { term, index }),
             membership: low.members.clone(),
@@ -64,7 +65,8 @@ impl Machine {
 
     /// Returns the `Meta` family for the child of two frozen shards.
     pub fn union(parents: [&Self; 2], freezes: &[Rc<Freeze>; 2]) -> WriteBatch {
-        let (mut batch, first) = (WriteBatch::default(), Freeze::first_members(freezes));
+        let mut batch = WriteBatch::default();
+        let first = Freeze::first_members(freezes);
         let [low, high] = parents.map(|parent| parent.state.borrow());
         let applied = first.position.unwrap_or_default();
         batch.put(Family::Meta, APPLIED, to_versioned(format::APPLIED_POSITION, &applied));

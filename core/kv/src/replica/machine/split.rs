@@ -93,7 +93,8 @@ impl Machine {
 
     pub(super) fn retire(&self, split: Split, batch: &mut WriteBatch) {
         let applied = self.applied();
-        let (at, members) = (applied.position.unwrap_or_default(), applied.membership.membership);
+        let at = applied.position.unwrap_or_default();
+        let members = applied.membership.membership;
         let retirement = Retirement { split, at, members };
         batch.put(Family::Meta, RETIREMENT, to_versioned(format::RETIREMENT, &retirement));
         self.state.borrow_mut().retirement = Some(Rc::new(retirement));

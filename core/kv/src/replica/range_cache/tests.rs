@@ -58,7 +58,8 @@ impl Shard {
     fn new(bytes_max: usize) -> Self {
         let mut ranges = Ranges::default();
         ranges.start(bytes_max);
-        let (times, pinned) = (BTreeMap::new(), VecDeque::new());
+        let times = BTreeMap::new();
+        let pinned = VecDeque::new();
         Self { store: MemoryStore::default(), ranges, now: 100, times, pinned, known: 0 }
     }
 
@@ -129,7 +130,8 @@ impl Shard {
 
     /// Compares the result of the cache, if it has one, with the store.
     fn compare(&mut self, scan: &Scan) {
-        let (span, at) = (Self::span(scan), Timestamp(self.now - scan.ago));
+        let span = Self::span(scan);
+        let at = Timestamp(self.now - scan.ago);
         let Some(piece) = self.ranges.scan(&span, at, scan.reverse, scan.rows_max) else {
             return;
         };

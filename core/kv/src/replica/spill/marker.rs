@@ -29,7 +29,8 @@ impl Marker {
 
     /// Returns the key of this marker for a transaction.
     pub fn key(self, txn: TxnId) -> Key {
-        let (node, incarnation) = (txn.node.0.to_be_bytes(), txn.incarnation.0.to_be_bytes());
+        let node = txn.node.0.to_be_bytes();
+        let incarnation = txn.incarnation.0.to_be_bytes();
         [&[0; 8][..], &node, &incarnation, &txn.number.to_be_bytes(), &[self as u8]].concat().into()
     }
 

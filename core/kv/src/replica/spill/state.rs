@@ -237,6 +237,7 @@ impl Spills {
         change: SpillChange,
         out: &mut WriteBatch,
     ) {
+        // The batch may have been purged already.
         if matches!(change, SpillChange::Purge(_)) && !self.states.contains_key(&at) {
             return;
         }
@@ -382,12 +383,15 @@ impl Spills {
 
     /// Whether two states are the same for all requests above `threshold`.
     pub(in crate::replica) fn equals(&self, other: &Self, threshold: Timestamp) -> bool {
-        let [own, other] = [self, other].map(|of| {
-            let all = of.transactions.values().map(|it| (&it.record, &it.batches, &it.aborted));
+        let [our_state, other] = [self, other].map(|of| {
+            let all = of
+                .transactions
+                .values()
+                .map(|spilled| (&spilled.record, &spilled.batches, &spilled.aborted));
             let commits = of.commits.iter().filter(|(_, at)| threshold < **at);
             (Vec::from_iter(all), Vec::from_iter(commits), &of.unfinished, &of.states)
         });
-        own == other
+        our_state == other
     }
 
     /// Whether a key of the `Meta` family belongs to this state.

@@ -72,8 +72,11 @@ impl Replica {
     ) -> Result<CommitOutcome, ReplicaError> {
         check_sizes(body)?;
         self.throttle(body.writes.iter().map(ShardWrite::bytes).sum()).await;
-        let (txn, at) = (body.txn.id, body.at);
+        let txn = body.txn.id;
+        let at = body.at;
         let keys: Vec<Key> = body.writes.iter().map(|write| write.key.clone()).collect();
+
+        // Latch the keys and read their newest versions. If another spilled transaction has one, wait and try again.
         let (latch, newest) = loop {
             self.wait_for_locks(term, body).await?;
             let latch = self.latch_spill(term, txn, &keys).await?;
@@ -86,6 +89,8 @@ impl Replica {
             self.await_spill(term, body.txn, owner, body.wait).await?;
         };
         self.still(term)?;
+
+        // The keys must be in the expected state, and the batch must be later than all their versions.
         if let Some(outcome) = self.check_expectations(body, &newest)? {
             return Ok(outcome);
         }
@@ -94,6 +99,8 @@ impl Replica {
             return Ok(CommitOutcome::Pushed(later.next()));
         }
         latch.decide(at);
+
+        // Replicate the batch, with the oldest schema version that it uses for each table.
         let mut tables = BTreeMap::new();
         for IndexRef { table, version, .. } in body.writes.iter().map(|write| write.index_ref) {
             let oldest = tables.entry(table).or_insert(version);
@@ -265,6 +272,7 @@ impl Replica {
         index_ref: IndexRef,
         rows: &PackedPairs,
     ) -> Result<CommitOutcome, ReplicaError> {
+        // The rows must be well formed and in strictly ascending order.
         let keys: Vec<&[u8]> = load::rows(rows).map(|(key, _)| key).collect();
         let is_valid = load::check(rows, at).is_ok() && keys.is_sorted_by(|a, b| a < b);
         let (Some(first), Some(last), true) = (keys.first(), keys.last(), is_valid) else {
@@ -277,6 +285,8 @@ impl Replica {
         if let Some(outcome) = self.earlier_outcome(txn.id, at)? {
             return Ok(outcome);
         }
+
+        // Latch the whole span, and look for any stored key in it.
         let is_latched = latch.try_extend(&span);
         let stored = self
             .pinned(
@@ -290,6 +300,8 @@ impl Replica {
             )
             .await?;
         self.check_fence(index_ref)?;
+
+        // The span is free if it has no latch and no stored key, no key is locked, and no spill has guards.
         let is_free = {
             let leader = self.leader.borrow();
             if txn.start <= leader.closed {

@@ -190,6 +190,7 @@ impl<T> Future for Send<'_, T> {
             }
             Err(TrySendError::Closed(value)) => Poll::Ready(Err(Closed(value))),
             Err(TrySendError::Full(value)) => {
+                // Keep the value and wait for space. The ticket keeps this sender's place in the queue across polls.
                 self.value = Some(value);
                 let mut state = self.sender.0.borrow_mut();
                 let ticket = match self.ticket {

@@ -183,6 +183,8 @@ pub(super) fn encode(header: &mut Header, records: &[Outgoing]) -> Bytes {
     let payload_bytes: usize = records.iter().map(|r| r.record.payload_bytes()).sum();
     let body_bytes = records.len() * ENTRY_BYTES + payload_bytes;
     assert!(body_bytes < u32::MAX as usize, "batch exceeds its maximum size");
+
+    // Build the directory. Each entry has a checksum of its payload and a checksum of itself.
     let mut directory = BytesMut::with_capacity(records.len() * ENTRY_BYTES);
     let mut at = 0usize;
     for Outgoing { group, record, number } in records {
@@ -204,6 +206,8 @@ pub(super) fn encode(header: &mut Header, records: &[Outgoing]) -> Bytes {
         directory.put_u32(crc);
         at += len;
     }
+
+    // The header contains the checksum of the directory, so it is written only now.
     header.body_bytes = body_bytes as u32;
     header.record_count = records.len() as u32;
     header.directory_crc = crc32c::crc32c(&directory);
@@ -264,7 +268,8 @@ fn decode_entry(entry: &[u8], payloads: &[u8], claimed: &mut usize) -> FoundReco
     let read = || -> Result<(ShardId, RecordFields, usize, usize, u32, u32), CodecError> {
         let mut r = Reader::new(entry);
         let group = ShardId(r.u32()?);
-        let (kind, flags) = (r.u8()?, r.u8()?);
+        let kind = r.u8()?;
+        let flags = r.u8()?;
         let _reserved = r.u16()?;
         let fields = RecordFields { kind, flags, term: r.u64()?, index: r.u64()? };
         Ok((group, fields, r.u32()? as usize, r.u32()? as usize, r.u32()?, r.u32()?))

@@ -86,7 +86,8 @@ impl Files {
     }
 
     fn recover(&self) -> Recovered {
-        let (mut segments, mut votes) = (BTreeMap::new(), Vec::new());
+        let mut segments = BTreeMap::new();
+        let mut votes = Vec::new();
         for (file, image) in &self.0 {
             let image = Bytes::copy_from_slice(image);
             match file {
@@ -200,7 +201,8 @@ fn append_and_recover(mut files: Files, found: Recovered, must_recover: bool) {
     let mut writer = LogWriter::resume(found.resume, CONFIG);
     let vote = Bytes::from_static(b"probe");
     let entry = |index| {
-        let (position, payload) = (LogPosition { term: 1, index }, Bytes::from_static(b"written"));
+        let position = LogPosition { term: 1, index };
+        let payload = Bytes::from_static(b"written");
         LogRecord::Entry(LogEntry { position, kind: EntryKind::COMMAND, payload })
     };
     for records in [vec![LogRecord::Vote(vote.clone()), entry(0)], vec![entry(1)]] {

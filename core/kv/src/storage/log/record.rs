@@ -148,6 +148,8 @@ impl LogRecord {
         payload: &[u8],
     ) -> Result<(Self, u64), CodecError> {
         let RecordFields { kind, flags, term, index } = fields;
+
+        // Reject the records that are never written.
         if (group == NODE) != (kind == KIND_META) {
             return Err(CodecError::Malformed("record of the wrong owner"));
         }
@@ -157,6 +159,8 @@ impl LogRecord {
         if matches!(kind, KIND_VOTE | KIND_META) && STATE_BYTES_MAX < payload.len() {
             return Err(CodecError::Malformed("state exceeds its maximum size"));
         }
+
+        // The meaning of `term`, `index` and `flags` depends on the kind.
         let record = match kind {
             KIND_ENTRY => {
                 let (kind, payload) =

@@ -89,16 +89,22 @@ pub fn recover(
     let Some(survey) = Survey::of(segments, copies.best.as_ref()) else {
         return recover_without_headers(segments, &copies, fresh_log_id);
     };
+
+    // Replay the batches in order, then add the states of the vote file.
     let mut walk = Walk::begin(segments, &survey);
     let end = walk.run();
     let mut replay = walk.replay;
     let groups = replay.finish(&copies);
+
+    // Classify the end of the log. Damage has priority over a torn or absent tail.
     let verdict = match end.torn {
         _ if replay.damage_found => Verdict::Damaged(untrusted(&groups)),
         Some(torn) => Verdict::TornTail(torn),
         None if survey.mark + 1 < end.sequence && !end.sealed => Verdict::AbsentTail,
         None => Verdict::Clean,
     };
+
+    // Compute the state from which the next incarnation of the writer continues.
     let cuts = groups.iter().filter(|(_, g)| g.trust != Trust::Whole).map(|(id, g)| (*id, g.end()));
     let copy_number = copies.best.as_ref().map_or(0, |c| c.states.number_max());
     let resume = Resume {
@@ -268,9 +274,9 @@ fn drop_overtaken(headers: &mut BTreeMap<(u64, usize), Header>) {
     // From the last incarnation to the first: the lowest number that any later one has used.
     let mut least = u64::MAX;
     for begin in begins.values_mut().rev() {
-        let own = *begin;
+        let first_sequence = *begin;
         *begin = least;
-        least = least.min(own);
+        least = least.min(first_sequence);
     }
     headers.retain(|_, h| begins.get(&h.life).is_none_or(|least| h.sequence < *least));
 }
@@ -328,6 +334,7 @@ impl<'a> Walk<'a> {
     fn run(&mut self) -> End {
         loop {
             match self.probe() {
+                // Apply a batch with a valid header. A broken body is a torn write above the durable mark, else damage.
                 Probe::Valid(at, header) => {
                     let body = decode(&header, self.bytes(at));
                     if !body.whole && self.survey.mark < header.sequence {
@@ -339,9 +346,11 @@ impl<'a> Walk<'a> {
                     self.step_over(at, &header);
                 }
                 Probe::Absent if self.tail_is_empty() => return self.end(None),
+                // Above the durable mark, a crash may have interrupted the write.
                 Probe::Broken | Probe::Absent if self.survey.mark < self.expected.sequence => {
                     return self.torn(self.at, None);
                 }
+                // A durable batch is unreadable. Record the damage, and continue at the next valid header.
                 Probe::Broken | Probe::Absent => {
                     let next = self.survey.next_after(self.at, &self.expected);
                     let life = next.map_or(self.expected.life, |(_, h)| h.life);
@@ -396,6 +405,7 @@ impl<'a> Walk<'a> {
 
     /// Ends the log before the expected batch, which is broken and above the mark.
     fn torn(&mut self, at: (u64, usize), body: Option<&Body>) -> End {
+        // Collect the groups that lose records in this batch and in all later ones. `None` means any group.
         let mut groups = body.and_then(legible_groups);
         let mut batches = 1;
         let from = (at.0, at.1 + BLOCK_BYTES);

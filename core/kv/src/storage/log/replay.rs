@@ -251,6 +251,7 @@ impl Replay {
 
     /// Adds the states of the vote file, and returns the recovered groups.
     pub(super) fn finish(&mut self, copies: &Copies) -> BTreeMap<ShardId, RecoveredGroup> {
+        // Merge the states of the vote file, except those from before the removal of their group.
         for (key, (number, bytes)) in copies.best.iter().flat_map(|c| &c.states.0) {
             if self.removed.get(&key.0).is_some_and(|removal| number < removal) {
                 continue;
@@ -263,11 +264,13 @@ impl Replay {
         let mut recovered = BTreeMap::new();
         for (id, mut group) in std::mem::take(&mut self.groups) {
             let vote = self.states.0.get(&(id, 0)).map(|(_, bytes)| bytes.clone());
+            // A group is suspect if it has lost entries, or if its entries have a gap.
             let (entries, cut) = group.contiguous();
             if !group.lost.is_empty() || cut.is_some() {
                 let lost_to = group.lost.last().copied().max(cut);
                 group.suspect(true, lost_to);
             }
+            // A vote in a broken record counts as lost unless the vote file is intact.
             if group.vote_in_doubt && (copies.best.is_none() || 0 < copies.broken) {
                 group.suspect(true, None);
                 if let Some(s) = &mut group.suspicion {
@@ -378,7 +381,8 @@ mod tests {
 
     /// Replays three entries of term 1, unreadable records, and `later`.
     fn after_hole(later: &[LogRecord]) -> RecoveredGroup {
-        let (mut replay, shard) = (Replay::default(), ShardId(1));
+        let mut replay = Replay::default();
+        let shard = ShardId(1);
         (0..3).for_each(|index| replay.record(1, shard, entry(1, index), 0));
         replay.blind_damage(0, false);
         later.iter().for_each(|record| replay.record(1, shard, record.clone(), 0));
@@ -402,7 +406,8 @@ mod tests {
 
     #[test]
     fn trust_holds_after_the_segment_of_its_entries_was_deleted() {
-        let (mut replay, up_to) = (Replay::default(), LogPosition { term: 1, index: 8 });
+        let mut replay = Replay::default();
+        let up_to = LogPosition { term: 1, index: 8 };
         let suspect = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };
         let all = [suspect, LogRecord::Trusted { last: Some(up_to) }, LogRecord::Purge { up_to }];
         all.into_iter().for_each(|record| replay.record(2, ShardId(1), record, 0));

@@ -104,8 +104,11 @@ impl VoteCopy {
             return Err(CodecError::Malformed("vote file version"));
         }
         let slot = (r.u16()? & 1) as u8;
-        let (log_id, generation, mark) = (r.u64()?, r.u64()?, r.u64()?);
-        let (body_bytes, body_crc) = (r.u32()? as usize, r.u32()?);
+        let log_id = r.u64()?;
+        let generation = r.u64()?;
+        let mark = r.u64()?;
+        let body_bytes = r.u32()? as usize;
+        let body_crc = r.u32()?;
         if crc32c::crc32c(&bytes[..HEADER_BYTES - 4]) != r.u32()? {
             return Err(CodecError::Malformed("vote file header checksum"));
         }

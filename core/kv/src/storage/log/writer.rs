@@ -384,6 +384,8 @@ impl LogWriter {
             self.offset = 0;
             self.write_checkpoint(writes);
         }
+
+        // Flag the batch if neither it nor the one before it has a vote. Recovery uses this after damage.
         let has_vote = records.iter().any(|r| matches!(r.record, LogRecord::Vote(_)));
         let near_vote = mem::replace(&mut self.wrote_vote, has_vote) || has_vote;
         let mut header = Header {
@@ -405,6 +407,8 @@ impl LogWriter {
         for outgoing in &records {
             self.usage.note(self.segment, outgoing.group, &outgoing.record);
         }
+
+        // Plan the write, and track it until it is durable.
         let len = bytes.len() as u64;
         let file = LogFile::Segment(self.segment);
         self.existing.insert(self.segment);
@@ -415,6 +419,8 @@ impl LogWriter {
             first_segment: header.first_segment,
             vote_slot: None,
         });
+
+        // Advance to the next batch, whose header is chained to this one by the checksum.
         self.named = header.mark;
         self.offset += len;
         self.sequence += 1;
@@ -460,7 +466,8 @@ mod tests {
             let plan = writer.append(vec![(ShardId(1), LogRecord::Vote(Bytes::from_static(b"v")))]);
             (plan.ticket, plan.writes[0].file)
         };
-        let (first, second) = (vote(&mut writer), vote(&mut writer));
+        let first = vote(&mut writer);
+        let second = vote(&mut writer);
         writer.persisted(Mono::ZERO, first.0);
         let third = vote(&mut writer);
         assert_eq!([second.1, third.1], [first.1; 2]);

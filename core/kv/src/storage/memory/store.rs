@@ -44,6 +44,7 @@ impl MemoryStore {
     }
 
     fn write_part<'a>(&mut self, ops: impl Iterator<Item = &'a WriteOp>) {
+        // Record the old value of each changed key, so that a simulated crash can undo the part.
         let mut undo = Undo::new();
         for op in ops {
             let map = Arc::make_mut(&mut self.families[family_of(op) as usize]);
@@ -56,7 +57,8 @@ impl MemoryStore {
                 }
                 WriteOp::PutPacked(family, pairs) | WriteOp::Load(family, _, pairs) => {
                     for (key, value) in pairs.iter() {
-                        let (key, value) = (pairs.share(key), pairs.share(value));
+                        let key = pairs.share(key);
+                        let value = pairs.share(value);
                         undo.push((*family, key.clone(), map.insert(key, value)));
                     }
                 }

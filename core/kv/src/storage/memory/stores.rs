@@ -270,7 +270,8 @@ mod tests {
         let Some(StorageEvent::SnapshotChunk(_, Ok(pairs))) = stores.perform(chunk) else {
             panic!("no chunk")
         };
-        let (arrival, chunk) = (Token(5), chunks_of(&pairs).remove(0));
+        let arrival = Token(5);
+        let chunk = chunks_of(&pairs).remove(0);
         stores.perform(StorageEffect::Stage { token: arrival, store: B, arrival, chunk });
         let other = chunks_of(&vec![(Family::Data, "other".into(), "v".into())]).remove(0);
         let another = Token(6);

@@ -38,9 +38,11 @@ fn scan(
     reverse: bool,
     rows_max: usize,
 ) -> (Vec<(Vec<u8>, u64, u8)>, bool) {
-    let (mut all, mut all_newest) = (Vec::new(), true);
+    let mut all = Vec::new();
+    let mut all_newest = true;
     loop {
-        let (family, bytes_max) = (Family::Data, 1 << 20);
+        let family = Family::Data;
+        let bytes_max = 1 << 20;
         let request = ReadRequest::ScanVersions { family, span, at, reverse, rows_max, bytes_max };
         let Ok(ReadReply::VersionRows { rows, resume, newest }) = answer(store, &request) else {
             panic!("a scan fails")

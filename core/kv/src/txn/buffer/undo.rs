@@ -111,7 +111,8 @@ mod tests {
 
     fn put(buffer: &mut Buffer, key: u8, row: Option<Bytes>) -> Result<(), TxnError> {
         let kind = row.map_or(WriteKind::Delete, WriteKind::Put);
-        let (index_ref, key) = (IndexRef::default(), Key(vec![key].into()));
+        let index_ref = IndexRef::default();
+        let key = Key(vec![key].into());
         buffer.put(RowWrite { index_ref, hash: 0, key, kind, seen: None, tag: 0 }, None)
     }
 

@@ -49,7 +49,8 @@ async fn elect(world: &World, reports: bool) {
 #[test]
 fn a_new_leader_learns_of_the_locks_before_it_grants_others() {
     with(|world| async move {
-        let (one, two) = (session(&world), session(&world));
+        let one = session(&world);
+        let two = session(&world);
         lock(&world, &one, LockWait::No).await.unwrap();
         for reports in [true, false, true] {
             elect(&world, reports).await;
@@ -69,7 +70,8 @@ fn a_new_leader_learns_of_the_locks_before_it_grants_others() {
 #[test]
 fn a_session_that_reports_too_late_has_lost_its_locks() {
     with(|world| async move {
-        let (one, two) = (session(&world), session(&world));
+        let one = session(&world);
+        let two = session(&world);
         lock(&world, &one, LockWait::No).await.unwrap();
         elect(&world, false).await;
         let began = world.source.router().clock().now().mono;
@@ -85,7 +87,9 @@ fn a_session_that_reports_too_late_has_lost_its_locks() {
 #[test]
 fn a_cancelled_wait_leaves_no_lock() {
     with(|world| async move {
-        let (one, two, three) = (session(&world), session(&world), session(&world));
+        let one = session(&world);
+        let two = session(&world);
+        let three = session(&world);
         lock(&world, &one, LockWait::No).await.unwrap();
         let clock = world.source.router().clock().clone();
         let waiting = lock(&world, &two, LockWait::Forever);
@@ -103,7 +107,8 @@ fn a_cancelled_wait_leaves_no_lock() {
 #[test]
 fn a_session_that_misses_a_leader_has_lost_its_locks() {
     with(|world| async move {
-        let (one, two) = (session(&world), session(&world));
+        let one = session(&world);
+        let two = session(&world);
         lock(&world, &one, LockWait::No).await.unwrap();
         elect(&world, false).await;
         lock(&world, &two, LockWait::Forever).await.unwrap();

@@ -54,7 +54,9 @@ async fn write(
     kind: WriteKind,
     seen: Option<&Found>,
 ) -> Result<(), TxnError> {
-    let (index_ref, hash, key) = (index_ref(TABLE, 1), hash_of(number), key(TABLE, number));
+    let index_ref = index_ref(TABLE, 1);
+    let hash = hash_of(number);
+    let key = key(TABLE, number);
     let seen = seen.and_then(|found| found.version);
     txn.write(vec![RowWrite { index_ref, hash, key, kind, seen, tag: 0 }]).await
 }
@@ -142,7 +144,8 @@ impl Script {
         let Some(txn) = self.txns.get(name).cloned() else { panic!("{name} has not begun") };
         let asked = format!("{name} {}", words.join(" "));
         self.commands += 1;
-        let (number, output) = (self.commands, Rc::clone(&self.output));
+        let number = self.commands;
+        let output = Rc::clone(&self.output);
         output.borrow_mut().waiting.insert(number, asked.clone());
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         self.world.sim.start(async move {

@@ -121,8 +121,8 @@ fn an_insert_over_a_removed_tombstone_is_no_conflict() {
 fn a_transaction_below_the_threshold_can_neither_read_nor_commit() {
     with(|world, cleaner| async move {
         write(&world, WriteKind::Insert("row".into())).await.commit().await.unwrap();
-        let (old, reader) =
-            (write(&world, WriteKind::Delete).await, world.source.begin(TxnOptions::default()));
+        let old = write(&world, WriteKind::Delete).await;
+        let reader = world.source.begin(TxnOptions::default());
         reader.begin_statement().await.unwrap();
         cleaner.raise(reader.start()).await;
         assert_eq!(get(&reader, 1, LockMode::None).await.err(), Some(TxnError::TooOld));
@@ -140,7 +140,8 @@ fn a_lost_commit_below_the_threshold_has_an_unknown_outcome() {
         write(&world, WriteKind::Delete).await.commit().await.unwrap();
         let txn = write(&world, WriteKind::Insert("again".into())).await;
         let resolve = || {
-            let (key, tried) = (key(TABLE, 1), vec![at]);
+            let key = key(TABLE, 1);
+            let tried = vec![at];
             let body = ResolveBody {
                 txn: txn.id(),
                 index_ref: index_ref(TABLE, 1),

@@ -75,8 +75,8 @@ impl Client {
         key(self.program.table, number)
     }
 
-    fn note(&mut self, key: Key, row: Option<Bytes>, own: bool) {
-        if !own && !self.writes.contains_key(&key) {
+    fn note(&mut self, key: Key, row: Option<Bytes>, is_own_write: bool) {
+        if !is_own_write && !self.writes.contains_key(&key) {
             self.reads.push((key, row));
         }
     }
@@ -91,13 +91,13 @@ impl Client {
             wait: LockWait::Timeout(LOCK_WAIT),
         };
         let found = self.txn.get(request).await?.remove(0);
-        let own = self.writes.contains_key(&key);
-        if own {
+        let is_own_write = self.writes.contains_key(&key);
+        if is_own_write {
             let row = found.as_ref().map(|found| found.row.clone());
             assert_eq!(Some(&row), self.writes.get(&key), "own write not read");
         }
         let version = found.as_ref().and_then(|found| found.version);
-        self.note(key, found.map(|found| found.row), own);
+        self.note(key, found.map(|found| found.row), is_own_write);
         Ok(version)
     }
 
@@ -123,8 +123,8 @@ impl Client {
         for number in 0..16 {
             let key = self.key(number);
             let row = found.get(&key).map(|(row, _)| row.clone());
-            if let Some(own) = self.writes.get(&key) {
-                assert_eq!(&row, own, "own write not scanned");
+            if let Some(written_row) = self.writes.get(&key) {
+                assert_eq!(&row, written_row, "own write not scanned");
             }
             // Other transactions may change the catalog between the scan and the commit.
             if !self.index_ref().is_system() {
@@ -162,8 +162,8 @@ impl Client {
             Step::Scan { reverse, lock } => self.scan(reverse, lock).await,
             Step::Update(number) => {
                 let seen = self.read(number, LockMode::Exclusive).await?;
-                let own = self.writes.contains_key(&self.key(number));
-                if seen.is_none() && !own {
+                let is_own_write = self.writes.contains_key(&self.key(number));
+                if seen.is_none() && !is_own_write {
                     return Ok(());
                 }
                 self.write(number, WriteKind::Put(row), seen).await
@@ -242,7 +242,8 @@ fn program(world: &World, number: u32) -> Program {
     let count = 1 + sim.below(3);
     let mut steps = Vec::new();
     for _ in 0..count {
-        let (near, far) = (half + sim.below(3) as u8, (sim.below(2) * 8 + sim.below(3)) as u8);
+        let near = half + sim.below(3) as u8;
+        let far = (sim.below(2) * 8 + sim.below(3)) as u8;
         let near = if is_local { near } else { far };
         let lock = [LockMode::None, LockMode::None, LockMode::Shared, LockMode::Exclusive]
             [sim.below(4) as usize];
@@ -271,7 +272,8 @@ struct Sum {
 fn run(seed: u64, cleans: bool, sum: &mut Sum) -> Result<(), String> {
     let world = World::new(seed, 2);
     let cleaner = Cleaner::new(&world);
-    let (sim, book) = (Rc::clone(&world.sim), Rc::new(Book::default()));
+    let sim = Rc::clone(&world.sim);
+    let book = Rc::new(Book::default());
     let start = |program: Program| {
         book.running.set(book.running.get() + 1);
         sim.start(client(Rc::clone(&world.source), Rc::clone(&book), program))
@@ -303,8 +305,8 @@ fn run(seed: u64, cleans: bool, sum: &mut Sum) -> Result<(), String> {
     }
     for _ in 0..sim.below(4) {
         let host = &world.hosts[sim.below(3) as usize];
-        let (group, sleep) =
-            (Rc::clone(&host.group), sim.sleep(Duration::from_micros(sim.below(20_000))));
+        let group = Rc::clone(&host.group);
+        let sleep = sim.sleep(Duration::from_micros(sim.below(20_000)));
         sim.start(async move {
             sleep.await;
             group.change_leader().await;
@@ -312,7 +314,8 @@ fn run(seed: u64, cleans: bool, sum: &mut Sum) -> Result<(), String> {
     }
     sim.run_until(|| book.running.get() == 0);
     settle(&world);
-    let (history, versions) = (book.seen.borrow(), versions(&world, &cleaner.removed.borrow()));
+    let history = book.seen.borrow();
+    let versions = versions(&world, &cleaner.removed.borrow());
     for seen in history.iter() {
         match seen.outcome {
             Outcome::Committed(_) => sum.committed += 1,

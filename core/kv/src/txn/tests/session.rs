@@ -114,8 +114,10 @@ async fn lock_changed(world: &World, txn: &Transaction) -> Option<Found> {
     update(&writer, 1, "ONE").await.unwrap();
     writer.commit().await.unwrap();
     let keys = vec![key(TABLE, 1)];
-    let (index_ref, route) = (index_ref(TABLE, 1), Route::All);
-    let (lock, wait) = (LockMode::Exclusive, LockWait::Forever);
+    let index_ref = index_ref(TABLE, 1);
+    let route = Route::All;
+    let lock = LockMode::Exclusive;
+    let wait = LockWait::Forever;
     txn.lock(GetRequest { index_ref, route, keys, lock, wait }, CommandNumber::NEWEST)
         .await
         .unwrap()
@@ -164,7 +166,8 @@ fn a_waiting_update_sees_what_it_waited_for() {
         with(move |world| async move {
             let first = level(&world);
             update(&first, 1, "first").await.unwrap();
-            let (sim, other) = (Rc::clone(&world.sim), Rc::clone(&world));
+            let sim = Rc::clone(&world.sim);
+            let other = Rc::clone(&world);
             let pause = sim.sleep(Duration::from_millis(50));
             sim.start(async move {
                 pause.await;
@@ -186,7 +189,8 @@ fn a_waiting_update_sees_what_it_waited_for() {
 #[test]
 fn write_skew_is_refused() {
     with(|world| async move {
-        let (one, two) = (begin(&world), begin(&world));
+        let one = begin(&world);
+        let two = begin(&world);
         get(&one, 1, LockMode::None).await.unwrap();
         get(&two, 2, LockMode::None).await.unwrap();
         update(&one, 2, "x").await.unwrap();
@@ -221,7 +225,8 @@ fn a_duplicate_key_is_reported_by_the_statement_or_the_commit() {
 #[test]
 fn a_deadlock_ends_with_one_victim() {
     with(|world| async move {
-        let (one, two) = (begin(&world), begin(&world));
+        let one = begin(&world);
+        let two = begin(&world);
         update(&one, 1, "x").await.unwrap();
         update(&two, 2, "y").await.unwrap();
         let crossing = async {
@@ -269,7 +274,8 @@ fn a_lock_is_waited_for_no_longer_than_asked() {
 fn a_commit_in_two_shards_is_visible_at_once_and_leaves_no_intent() {
     let world = Rc::new(World::new(3, 2));
     let sim = Rc::clone(&world.sim);
-    let (hosts, clock) = (Rc::clone(&world), sim.clock());
+    let hosts = Rc::clone(&world);
+    let clock = sim.clock();
     sim.block_on(async move {
         let txn = begin(&world);
         insert(&txn, 1, "x").await.unwrap();
@@ -305,7 +311,8 @@ fn scans_merge_shards_and_own_writes_both_ways() {
         let found = get(&txn, 3, LockMode::Exclusive).await.unwrap();
         txn.write(vec![row_write(3, WriteKind::Delete, found.as_ref())]).await.unwrap();
         for reverse in [false, true] {
-            let (mut numbers, mut batches) = (Vec::new(), 0);
+            let mut numbers = Vec::new();
+            let mut batches = 0;
             let mut rest = Some(Span { start: key(TABLE, 0), end: key(TABLE, 12) });
             while let Some(span) = rest {
                 let request = ScanRequest {
@@ -385,7 +392,8 @@ fn a_leader_refuses_a_load_of_another_timestamp() {
         let ask = |at| {
             let mut packer = LoadPacker::new(Timestamp(5));
             packer.put(&key(TABLE, 20).0, 1, 0, b"bulk");
-            let (txn, rows) = (TxnId::default(), packer.take());
+            let txn = TxnId::default();
+            let rows = packer.take();
             let body = IngestBody { txn, at: Timestamp(at), index: false, remember: true, rows };
             let body = RequestBody::Ingest(body);
             Rc::clone(&replica).serve(Rc::new(ShardRequest {
@@ -454,7 +462,8 @@ async fn lock_as(world: &World, node: NodeId, number: u8) {
 #[test]
 fn a_new_system_leader_releases_the_locks_of_a_stopped_one() {
     with(|world| async move {
-        let (system, data) = (&world.hosts[0], Rc::clone(&world.hosts[1].replica));
+        let system = &world.hosts[0];
+        let data = Rc::clone(&world.hosts[1].replica);
         let receiver = Rc::clone(&data);
         let on_death = move |node, incarnation| receiver.coordinator_dead(node, incarnation);
         system.replica.machine().on_verdict(Rc::new(on_death));
@@ -472,7 +481,8 @@ fn a_new_system_leader_releases_the_locks_of_a_stopped_one() {
 #[test]
 fn the_first_heartbeat_of_a_restarted_node_releases_its_earlier_locks() {
     with(|world| async move {
-        let (node, data) = (NodeId::machine(2), Rc::clone(&world.hosts[1].replica));
+        let node = NodeId::machine(2);
+        let data = Rc::clone(&world.hosts[1].replica);
         data.life_heard(node, Incarnation(1));
         lock_as(&world, node, 1).await;
         data.life_heard(node, Incarnation(1));

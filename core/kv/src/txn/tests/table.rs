@@ -41,7 +41,8 @@ async fn write(txn: &Transaction, version: u32) -> Result<(), TxnError> {
 #[test]
 fn a_fence_refuses_old_descriptors_even_after_a_rollback() {
     with(|world| async move {
-        let (ddl, old) = (begin(&world), begin(&world));
+        let ddl = begin(&world);
+        let old = begin(&world);
         write(&old, 1).await.unwrap();
         ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
         ddl.fence_table(index_ref(TABLE, 1)).await.unwrap();
@@ -121,7 +122,8 @@ async fn fence_as(world: &World, node: NodeId, version: u32) {
 #[test]
 fn a_fence_is_abandoned_once_its_node_is_dead() {
     with(|world| async move {
-        let (node, replica) = (NodeId::machine(2), Rc::clone(&world.hosts[1].replica));
+        let node = NodeId::machine(2);
+        let replica = Rc::clone(&world.hosts[1].replica);
         fence_as(&world, node, 2).await;
         assert_eq!(replica.abandoned_fences(), []);
         replica.coordinator_dead(node, Incarnation(2));
@@ -175,7 +177,8 @@ fn a_schema_change_waits_for_users_of_the_table_no_longer_than_asked() {
         let waited = clock.now().mono.since(began);
         assert!(timeout <= waited && waited < timeout * 2, "{waited:?}");
         drop_table.rollback().await.unwrap();
-        let (again, pause) = (begin(&world), world.sim.sleep(Duration::from_millis(100)));
+        let again = begin(&world);
+        let pause = world.sim.sleep(Duration::from_millis(100));
         world.sim.start(async move {
             pause.await;
             drop(user);
@@ -203,7 +206,8 @@ fn two_schema_changes_that_wait_for_each_other_do_not_wait_for_ever() {
             txn.rollback().await.unwrap();
             result
         };
-        let (one, two) = (begin(&world), begin(&world));
+        let one = begin(&world);
+        let two = begin(&world);
         assert!(one.use_table(TABLE, TableUse::Read) && two.use_table(TABLE, TableUse::Read));
         let (one, two) = futures_util::join!(change(one), change(two));
         let victims = [&one, &two].map(|result| matches!(result, Err(TxnError::Deadlock(_))));

@@ -99,7 +99,8 @@ impl ShardCalls for Calls {
         }
         let host = self.hosts.borrow()[request.shard.0 as usize].upgrade();
         let Some(replica) = host else { return Box::pin(async { Err(CallError::NotSent) }) };
-        let (sim, weather) = (Rc::clone(&self.sim), self.weather.get());
+        let sim = Rc::clone(&self.sim);
+        let weather = self.weather.get();
         if sim.chance(weather.repeat) {
             let again = replica.clone().serve(request.clone());
             let late = sim.below(60_000);
@@ -159,8 +160,10 @@ impl World {
     pub(super) fn new(seed: u64, data_shards: u32) -> Self {
         let sim = Sim::new(seed);
         let weather = Cell::new(Weather { loss: 0.0, repeat: 0.0 });
-        let (hosts, source) = (RefCell::default(), RefCell::default());
-        let (commit_messages, loses_reports) = (RefCell::default(), Cell::default());
+        let hosts = RefCell::default();
+        let source = RefCell::default();
+        let commit_messages = RefCell::default();
+        let loses_reports = Cell::default();
         let calls =
             Calls { sim: Rc::clone(&sim), hosts, source, weather, commit_messages, loses_reports };
         let calls = Rc::new(calls);

@@ -29,7 +29,9 @@ fn quoted_parts(
     text: &str,
     has_escapes: bool,
 ) -> impl Iterator<Item = (Prefix, usize, Range<usize>)> {
-    let (mut at, mut open, mut before) = (0, None, ["", ""]);
+    let mut at = 0;
+    let mut open = None;
+    let mut before = ["", ""];
     work::charge_bytes(text.len());
     std::iter::from_fn(move || {
         while let [first, ..] = &text.as_bytes()[at..] {
@@ -72,7 +74,8 @@ pub struct ConformingText {
 /// Converts a text whose strings all have backslash escapes.
 pub fn conforming(text: &str) -> ConformingText {
     let mut out = ConformingText { text: String::new(), warnings: Vec::new(), refusal: None };
-    let (mut copied, mut characters) = (None, 0);
+    let mut copied = None;
+    let mut characters = 0;
     for (prefix, whole, part) in quoted_parts(text, true) {
         if prefix == Prefix::Unicode && out.refusal.is_none() {
             let message = "unsafe use of string constant with Unicode escapes";
@@ -128,8 +131,11 @@ pub(crate) fn masked(text: &str) -> Cow<'_, str> {
 }
 
 fn replaced(text: &str, prefixes: &[Prefix], replace: fn(&str) -> String) -> String {
-    let (mut out, mut copied) = (String::with_capacity(text.len()), 0);
-    for (_, _, part) in quoted_parts(text, false).filter(|own| prefixes.contains(&own.0)) {
+    let mut out = String::with_capacity(text.len());
+    let mut copied = 0;
+    for (_, _, part) in
+        quoted_parts(text, false).filter(|quoted_part| prefixes.contains(&quoted_part.0))
+    {
         out.push_str(&text[std::mem::replace(&mut copied, part.end)..part.start]);
         out.push_str(&replace(&text[part]));
     }

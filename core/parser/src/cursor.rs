@@ -74,7 +74,8 @@ pub(crate) fn read_text<T>(
     read: impl FnOnce(&mut Cursor) -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
     let (scan, tokens) = tokenize(text)?;
-    let (dialect, all) = (Postgres::new(scan), Visible::before(tokens.len()));
+    let dialect = Postgres::new(scan);
+    let all = Visible::before(tokens.len());
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)
         .with_tokens_with_locations(tokens);
@@ -461,7 +462,8 @@ impl<'a, 'p> Cursor<'a, 'p> {
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<Expr, SqlError>,
     ) -> Result<SourceExpr, SqlError> {
-        let (first, position) = (self.index(), self.position());
+        let first = self.index();
+        let position = self.position();
         let expr = read(self)?;
         Ok(SourceExpr { expr, text: self.scan.text_of(first..self.index()).to_owned(), position })
     }
@@ -470,7 +472,7 @@ impl<'a, 'p> Cursor<'a, 'p> {
     pub(crate) fn collation(&mut self) -> Result<Option<ObjectName>, SqlError> {
         let position = self.position();
         let mut name = self.eat("collate").then(|| self.object_name()).transpose()?;
-        name.iter_mut().for_each(|own| own.parts[0].position = position);
+        name.iter_mut().for_each(|collation| collation.parts[0].position = position);
         Ok(name)
     }
 

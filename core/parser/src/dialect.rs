@@ -117,7 +117,8 @@ impl Dialect for Postgres {
         _: &sp::Expr,
         _: u8,
     ) -> Option<Result<sp::Expr, ParserError>> {
-        let (mut cursor, left) = (Cursor::new(self, parser), self.held.take()?);
+        let mut cursor = Cursor::new(self, parser);
+        let left = self.held.take()?;
         Some(self.hold(left.and_then(|left| expr::infix(&mut cursor, left, self.next_level.get()))))
     }
 

@@ -26,8 +26,10 @@ pub(crate) fn unicode_string(text: &str, mark: char, position: u32) -> Result<St
 
 /// Decodes the string with backslash escapes at the start of a text. Returns it with the length of its token.
 pub(crate) fn escaped_string(text: &str, position: u32) -> Result<(String, usize), SqlError> {
-    let (mut out, mut at) = (Vec::new(), text.find('\'').unwrap_or(0) + 1);
+    let mut out = Vec::new();
+    let mut at = text.find('\'').unwrap_or(0) + 1;
     loop {
+        // Returns the byte of an octal or hexadecimal escape, and the length of the escape.
         let number = |skipped: usize, most, radix| {
             let digits = text[at + skipped..].chars().take(most).map_while(|c| c.to_digit(radix));
             digits.fold((0u8, skipped), |(byte, len), digit| {
@@ -59,7 +61,7 @@ pub(crate) fn escaped_string(text: &str, position: u32) -> Result<(String, usize
             [b'\\', next, ..] => (
                 b"bfnrt"
                     .iter()
-                    .position(|own| *own == next)
+                    .position(|letter| *letter == next)
                     .map_or(next, |at| b"\x08\x0c\n\r\t"[at]),
                 2,
             ),
@@ -68,6 +70,8 @@ pub(crate) fn escaped_string(text: &str, position: u32) -> Result<(String, usize
         out.push(byte);
         at += len;
     }
+
+    // Escapes can produce any byte, so check that the result is valid UTF-8 without a zero byte.
     let byte = match String::from_utf8(out) {
         Ok(value) if !value.contains('\0') => return Ok((value, at + 1)),
         Ok(_) => 0,

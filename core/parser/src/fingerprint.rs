@@ -25,14 +25,20 @@ pub fn fingerprint(text: &str) -> String {
         return text.to_owned();
     }
     let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+
+    // Text that was not split into tokens is hidden like a literal.
     let (tokens, is_complete) = leading_tokens(text);
     let pieces = tokens.map(|(token, bytes)| (is_shown(&token, &text[bytes.clone()]), bytes));
     let unread = (!is_complete).then_some((false, text.len()..text.len()));
-    let (mut out, mut values) = (String::with_capacity(text.len().min(BYTES_MAX)), 0_u32);
+    let mut out = String::with_capacity(text.len().min(BYTES_MAX));
+    let mut values = 0_u32;
     let mut words = [";"; 2];
     let mut last_end = 0;
     // Where the first item of a list ends; whether the statement changes a setting, and has reached its value.
-    let (mut list_end, mut may_set, mut sets, mut is_setting_value) = (None, false, false, false);
+    let mut list_end = None;
+    let mut may_set = false;
+    let mut sets = false;
+    let mut is_setting_value = false;
     for (is_shown, bytes) in pieces.chain(unread) {
         if BYTES_MAX <= out.len() {
             break;
@@ -42,6 +48,7 @@ pub fn fingerprint(text: &str) -> String {
         let token = &text[bytes];
         let is = |word: &str| token.eq_ignore_ascii_case(word);
         out.extend(has_gap.then_some(' '));
+        // Copy the token, or replace it by a placeholder. A further item of an IN list is removed with its comma.
         if is_shown && (!is_setting_value || is(";") || is(",")) {
             out.push_str(&token[..token.floor_char_boundary(BYTES_MAX)]);
             list_end = list_end.filter(|_| is(","));
@@ -53,6 +60,7 @@ pub fn fingerprint(text: &str) -> String {
             list_end =
                 (words[0].eq_ignore_ascii_case("in") && words[1] == "(").then_some(out.len());
         }
+        // The value of a setting is hidden even if it is a word. ALTER TABLE … SET is not such a statement.
         may_set = if words[1] == ";" {
             is("set") || is("alter")
         } else {

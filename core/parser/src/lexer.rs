@@ -70,9 +70,11 @@ pub(crate) fn leading_tokens(text: &str) -> (impl Iterator<Item = (Token, Range<
 
 fn read_all(lexer: &mut Lexer<'_>) -> Result<(), SqlError> {
     let text = lexer.text;
-    let (dialect, mut raw) =
-        (Postgres::default(), Vec::with_capacity(text.len().min(limit::STATEMENT_TOKENS_MAX) / 2));
+    let dialect = Postgres::default();
+    let mut raw = Vec::with_capacity(text.len().min(limit::STATEMENT_TOKENS_MAX) / 2);
     let masked = crate::backslash::masked(text);
+
+    // Run sqlparser's tokenizer. After an error that this lexer can handle, it restarts behind that token.
     loop {
         let mut tokenizer = Tokenizer::new(&dialect, &masked[lexer.byte..]);
         let mut count = lexer.tokens.len();
@@ -86,11 +88,13 @@ fn read_all(lexer: &mut Lexer<'_>) -> Result<(), SqlError> {
         budget::steps(raw.len());
         lexer.tokens.reserve(raw.len());
         lexer.places.reserve(raw.len());
+        // Convert its tokens to those of PostgreSQL.
         for TokenWithSpan { token, span } in raw.drain(..) {
             let place = lexer.advance(span.start, span.end);
             lexer.read(token, place)?;
         }
         lexer.end_operators()?;
+        // The tokenizer rejects `._` and some strings with `E`. Read these here.
         match outcome {
             Ok(()) => break,
             Err(_) if text[lexer.byte..].starts_with("._") => {
@@ -98,7 +102,8 @@ fn read_all(lexer: &mut Lexer<'_>) -> Result<(), SqlError> {
                 lexer.read(Token::Period, place)?;
             }
             Err(_) if matches!(text.as_bytes()[lexer.byte..], [b'e' | b'E', b'\'', ..]) => {
-                let (start, position) = (lexer.byte, lexer.position);
+                let start = lexer.byte;
+                let position = lexer.position;
                 let (value, len) = escaped_string(&text[start..], position)?;
                 lexer.byte += len;
                 lexer.position += text[start..lexer.byte].chars().count() as u32;
@@ -145,7 +150,8 @@ struct Lexer<'a> {
 impl Lexer<'_> {
     /// Reads the characters between two locations, and returns their place.
     fn advance(&mut self, mut at: Location, end: Location) -> Place {
-        let (start, position) = (self.byte, self.position);
+        let start = self.byte;
+        let position = self.position;
         let mut rest = self.text[start..].chars();
         while at < end
             && let Some(next) = rest.next()
@@ -163,13 +169,19 @@ impl Lexer<'_> {
         if matches!(token, Token::Whitespace(_)) {
             return self.end_operators();
         }
+
+        // Collect adjacent operator characters. They are split into operators when the sequence ends.
         if raw.chars().all(|sign| STANDARD_SIGNS.contains(&sign) || CUSTOM_SIGNS.contains(&sign)) {
             self.signs.get_or_insert(place).bytes.end = self.byte;
             return Ok(());
         }
         self.end_operators()?;
+
+        // `glued` is the previous token, if no space separates it from this one.
         let last = self.places.last().filter(|last| last.bytes.end == place.bytes.start);
         let glued = last.map_or("", |last| &self.text[last.bytes.clone()]);
+
+        // Correct or reject the tokens that PostgreSQL reads differently, and limit the depth of brackets.
         match &mut token {
             Token::Word(word) if word.quote_style.is_none() => {
                 if let (Some(last), Some(Token::Number(..))) =
@@ -280,6 +292,7 @@ impl Lexer<'_> {
                     &mut token
             {
                 let mut mark = b'\\';
+                // The escape character is one visible ASCII character, other than a hexadecimal digit, a plus or a quote.
                 if all.next_if(|next| raw(&next.1).eq_ignore_ascii_case("uescape")).is_some() {
                     let (given, last) = all.next().ok_or_else(|| error_at_end(self.position))?;
                     let fail = |what| Err(scan_error(what, raw(&last), last.position));

@@ -218,6 +218,8 @@ impl Scanner<'_> {
 
     fn number(&mut self) -> bool {
         let start = self.at;
+
+        // Read the integer part, then the fraction and the exponent.
         let mut integer = 0u64;
         let mut fits = true;
         while self.peek(0).is_ascii_digit() {
@@ -253,6 +255,8 @@ impl Scanner<'_> {
         if fits && (integer == 1 << 31 || integer == 1 << 63) {
             return false;
         }
+
+        // An integer gets the smallest type that holds it. All other numbers are numeric.
         let value = if fits && whole == self.at { i64::try_from(integer).ok() } else { None };
         let kind = match value {
             Some(value) if i32::try_from(value).is_ok() => TextLiteralKind::Int4,
@@ -286,8 +290,8 @@ impl Scanner<'_> {
         doubled: bool,
     ) -> bool {
         if let Some(depth) = self.ordinals {
-            let (before, after) =
-                (self.bytes[..start].trim_ascii_end(), self.bytes[end..].trim_ascii_start());
+            let before = self.bytes[..start].trim_ascii_end();
+            let after = self.bytes[end..].trim_ascii_start();
             let follows = |word: &str| {
                 before.ends_with(self.word) && self.word.eq_ignore_ascii_case(word.as_bytes())
             };
@@ -311,7 +315,8 @@ impl Scanner<'_> {
         }
         self.out.key.push(char::from(b'0' + (number % 10) as u8));
         self.copied = end;
-        let (start, end) = (inner.0 as u32, inner.1 as u32);
+        let start = inner.0 as u32;
+        let end = inner.1 as u32;
         self.out.literals.push(TextLiteral { kind, integer, start, end, doubled });
         true
     }

@@ -18,7 +18,7 @@ type MarkedOperators<'a> = BTreeMap<Option<usize>, &'a str>;
 /// Returns a mark for [`with_schemas`], which must precede a symbol or a predicate such as `[NOT] IN`. No text contains its
 /// zero characters.
 pub fn operator_mark(number: Option<usize>, schema: &str, symbol: &str) -> String {
-    let number = number.map(|own| own.to_string()).unwrap_or_default();
+    let number = number.map(|number| number.to_string()).unwrap_or_default();
     format!("\0{number}\0OPERATOR({schema}.{symbol})\0")
 }
 
@@ -28,7 +28,8 @@ pub fn with_schemas(marked: String) -> String {
     if !marked.contains('\0') {
         return marked;
     }
-    let (mut text, mut marks) = (String::new(), BTreeMap::<usize, MarkedOperators<'_>>::new());
+    let mut text = String::new();
+    let mut marks = BTreeMap::<usize, MarkedOperators<'_>>::new();
     for parts in Vec::from_iter(marked.split('\0')).chunks(3) {
         text.push_str(parts[0]);
         if let [_, number, operator] = *parts {
@@ -57,11 +58,16 @@ fn rewritten(
     text: &str,
     marks: &BTreeMap<usize, MarkedOperators<'_>>,
 ) -> Option<String> {
-    let (scan, operations) = (cursor.scan, operations(cursor));
-    let (mut texts, mut copied, mut open) = (TokenTexts(Vec::new()), 0, Vec::new());
+    let scan = cursor.scan;
+    let operations = operations(cursor);
+    let mut texts = TokenTexts(Vec::new());
+    let mut copied = 0;
+    let mut open = Vec::new();
+
+    // Copy each token with the gap before it. Replace an operator at once if it needs no parentheses.
     for (at, place) in scan.places.iter().enumerate() {
         let parts = [copied..place.bytes.start, place.bytes.clone()];
-        texts.0.push(parts.map(|own| text.get(own).unwrap_or_default().to_owned()));
+        texts.0.push(parts.map(|bytes| text.get(bytes).unwrap_or_default().to_owned()));
         copied = copied.max(place.bytes.end);
         let Some(operators) = marks.get(&place.bytes.start) else { continue };
         let differs =
@@ -71,16 +77,20 @@ fn rewritten(
             None => texts.0[at][1] = format!(" {} ", operators.get(&None)?),
         }
     }
-    open.sort_by_key(|own| own.1.len());
+
+    // Rewrite the other operations from the shortest to the longest, so that inner ones come first.
+    open.sort_by_key(|operation| operation.1.len());
     let mut room = limit::STATEMENT_BYTES_MAX;
     for (at, whole, operators) in open {
         cursor.seek(at);
-        let (left, negated) = (texts.take(whole.start..at)?, cursor.eat("not"));
+        let left = texts.take(whole.start..at)?;
+        let negated = cursor.eat("not");
         let new = if let Some(operator) = operators.get(&None) {
             // The operator of NOT LIKE contains the negation.
             let not = if negated && cursor.at_word("in") { "NOT " } else { "" };
             format!("{not}{left} {operator} {}", right_operand(cursor, &mut texts, whole.end)?)
         } else {
+            // IN and BETWEEN repeat the left operand for each comparison, so the size of the result is limited.
             let mut out = String::new();
             let all = comparisons(cursor, &mut texts, negated, whole.end)?;
             for (number, (before, symbol, right)) in all.into_iter().enumerate() {
@@ -99,15 +109,16 @@ fn rewritten(
 
 /// Reads an operator up to the token `end`. Returns the text that follows its symbol.
 fn right_operand(cursor: &mut Cursor, texts: &mut TokenTexts, end: usize) -> Option<String> {
-    let (is_similar, is_like) =
-        (cursor.eat("similar"), cursor.at_word("like") || cursor.at_word("ilike"));
+    let is_similar = cursor.eat("similar");
+    let is_like = cursor.at_word("like") || cursor.at_word("ilike");
     let mut quantifier = if cursor.at_word("in") { "ANY" } else { "" };
     cursor.skip(1);
     if matches!(cursor.keyword(), "any" | "some" | "all") {
         quantifier = cursor.keyword();
         cursor.skip(1);
     }
-    let (start, mut depth) = (cursor.index(), 0);
+    let start = cursor.index();
+    let mut depth = 0;
     let escape = (start..end).find(|at| {
         let token = cursor.scan.raw(*at);
         depth += i32::from(matches!(token, "(" | "[")) - i32::from(matches!(token, ")" | "]"));
@@ -136,7 +147,8 @@ fn comparisons(
     let mut all = Vec::new();
     if cursor.eat("in") {
         while cursor.eat_token(&Token::LParen) || cursor.eat_token(&Token::Comma) {
-            let (start, before) = (cursor.index(), if all.is_empty() { "(" } else { any });
+            let start = cursor.index();
+            let before = if all.is_empty() { "(" } else { any };
             cursor.expr().ok()?;
             all.push((
                 before,
@@ -150,7 +162,8 @@ fn comparisons(
     let is_symmetric = !cursor.eat("asymmetric") && cursor.eat("symmetric");
     let start = cursor.index();
     cursor.restricted_expr().ok()?;
-    let (low, high) = (texts.take(start..cursor.index())?, texts.take(cursor.index() + 1..end)?);
+    let low = texts.take(start..cursor.index())?;
+    let high = texts.take(cursor.index() + 1..end)?;
     let (first, second) = if negated { ("<", ">") } else { (">=", "<=") };
     all.extend([("(", first, low.clone()), (both, second, high.clone())]);
     if is_symmetric {

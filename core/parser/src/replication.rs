@@ -90,12 +90,14 @@ fn create(rest: &mut Words<'_>) -> Result<ReplicationCommand, SqlError> {
         ("USE_SNAPSHOT", "snapshot", "use"),
         ("TWO_PHASE", "two_phase", "on"),
     ];
-    let (slot, is_temporary) = (rest.name()?, rest.eat("TEMPORARY"));
+    let slot = rest.name()?;
+    let is_temporary = rest.eat("TEMPORARY");
     if !rest.eat("LOGICAL") {
         return Err(if rest.eat("PHYSICAL") { physical() } else { syntax() });
     }
-    let (plugin, mut options) = (rest.name()?, rest.options()?);
-    while let Some((_, name, value)) = OLD.into_iter().find(|own| rest.eat(own.0)) {
+    let plugin = rest.name()?;
+    let mut options = rest.options()?;
+    while let Some((_, name, value)) = OLD.into_iter().find(|old_option| rest.eat(old_option.0)) {
         options.push((name.to_owned(), Some(value.to_owned())));
     }
     Ok(ReplicationCommand::Create { slot, is_temporary, plugin, options })

@@ -131,7 +131,8 @@ impl TextCopy<'_> {
 
     /// Replaces `USING <` or `USING >` if it is next. The operator of the type may belong to an extension outside of the search path.
     fn put_direction(&mut self, cursor: &mut Cursor) -> bool {
-        let (scan, at) = (cursor.scan, cursor.index());
+        let scan = cursor.scan;
+        let at = cursor.index();
         let (true, sign @ ("<" | ">")) = (cursor.at_word("using"), scan.raw(at + 1)) else {
             return false;
         };
@@ -178,10 +179,12 @@ fn copy(
 ) -> String {
     let scan = cursor.scan;
     let mut out = TextCopy { text, ..TextCopy::default() };
-    let (mut brackets, mut former_name) = (vec![Bracket::default()], None);
+    let mut brackets = vec![Bracket::default()];
+    let mut former_name = None;
     let mut aliases = BTreeMap::<usize, String>::new();
     loop {
         let first = cursor.index();
+        // Insert an alias that an earlier replacement has scheduled for this place.
         if let Some(alias) = aliases.remove(&first) {
             let end = scan.places[first - 1].bytes.end;
             out.put(end, end, &format!(" AS {alias}"));
@@ -189,12 +192,15 @@ fn copy(
         if cursor.at_end() {
             break;
         }
-        let (bytes, before) = (scan.places[first].bytes.clone(), scan.raw(first.wrapping_sub(1)));
+        let bytes = scan.places[first].bytes.clone();
+        let before = scan.raw(first.wrapping_sub(1));
         out.starts.insert(first, out.new.len() + bytes.start.saturating_sub(out.copied));
         let follows = |word: &str| before.eq_ignore_ascii_case(word);
+        // The caller supplies the whole new text of a table reference.
         if let Some((end, new)) = tables.get(&scan.position(first)) {
             out.put_part(scan, first, *end, new);
-            cursor.seek(scan.places.partition_point(|own| own.bytes.start < *end).max(first + 1));
+            cursor
+                .seek(scan.places.partition_point(|place| place.bytes.start < *end).max(first + 1));
             continue;
         }
         if out.put_direction(cursor) {
@@ -203,9 +209,10 @@ fn copy(
         if let Some(alias) = track(&mut brackets, scan, first, former_name.take()) {
             out.put(bytes.end, bytes.end, &format!(" AS {alias}"));
         }
-        if let Some(own) = brackets.last_mut().filter(|_| scan.raw(first) == "(") {
-            own.has_columns |= opens_definitions(cursor);
+        if let Some(bracket) = brackets.last_mut().filter(|_| scan.raw(first) == "(") {
+            bracket.has_columns |= opens_definitions(cursor);
         }
+        // Pass a literal or a symbol to `replace`.
         let Some(name) = name_at(cursor) else {
             let value = string_of(&cursor.parser.token_at(first).token);
             let part = value.map(|value| TextPart::Literal(scan.position(first), value));
@@ -216,6 +223,7 @@ fn copy(
             }
             continue;
         };
+        // Classify a name by its context, and pass it to `replace`.
         let Some(bracket) = brackets.last() else { break };
         let part = match cursor.peek_is_open() && !follows("as") {
             _ if bracket.has_type_at(scan, first) => TextPart::Type(&name),
@@ -225,6 +233,7 @@ fn copy(
         };
         let Some(new) = replace(part) else { continue };
         out.put(bytes.start, scan.places[cursor.index() - 1].bytes.end, &new);
+        // A new name must not change the name of a result column, so schedule an alias with the old one.
         let old = quote_ident(&name.name().text);
         let begins_item = bracket.is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
         let is_same = new == old || new.ends_with(&format!(".{old}"));
@@ -242,15 +251,17 @@ fn copy(
 
 /// Whether the next token opens a column definition list, as in `f() AS t(a integer)`.
 fn opens_definitions(cursor: &mut Cursor) -> bool {
-    let (scan, open) = (cursor.scan, cursor.index());
+    let scan = cursor.scan;
+    let open = cursor.index();
     let is = |back: usize, word: &str| scan.raw(open.wrapping_sub(back)).eq_ignore_ascii_case(word);
     if !(is(2, ")") || is(2, "as") && is(3, ")")) {
         return false;
     }
     cursor.skip(1);
     let is_definition = cursor.at_name() && cursor.name().is_ok() && cursor.type_name().is_ok();
-    let ends =
-        [",", ")", "collate"].iter().any(|own| scan.raw(cursor.index()).eq_ignore_ascii_case(own));
+    let ends = [",", ")", "collate"]
+        .iter()
+        .any(|word| scan.raw(cursor.index()).eq_ignore_ascii_case(word));
     cursor.seek(open);
     is_definition && ends
 }
@@ -258,10 +269,11 @@ fn opens_definitions(cursor: &mut Cursor) -> bool {
 /// Returns the token after the present item of a select list, and the name of its column. Returns `None` unless a type or
 /// an inner call can give the item its name.
 fn item_alias(cursor: &mut Cursor, brackets: &mut [Bracket]) -> Option<(usize, String)> {
-    let start = brackets.iter_mut().rfind(|own| own.is_list)?.item.take()?;
+    let start = brackets.iter_mut().rfind(|bracket| bracket.is_list)?.item.take()?;
     let present = cursor.index();
     cursor.seek(start);
-    let (item, end) = (cursor.expr(), cursor.index());
+    let item = cursor.expr();
+    let end = cursor.index();
     cursor.seek(present);
     let item = item.ok()?;
     let is_derived = matches!(
@@ -321,12 +333,12 @@ fn track(
     } else if is(at, &[")", "]"]) && 1 < brackets.len() {
         return brackets.pop()?.former_name.filter(|_| ends_item(scan, at + 1));
     } else if is(at, &["select", "from", "join"]) {
-        let own = brackets.last_mut()?;
-        own.has_select |= is(at, &["select"]);
-        own.is_list = own.has_select && !is(before, &["distinct"]);
+        let bracket = brackets.last_mut()?;
+        bracket.has_select |= is(at, &["select"]);
+        bracket.is_list = bracket.has_select && !is(before, &["distinct"]);
     } else if is(at, &["columns"]) {
-        let own = brackets.last_mut()?;
-        own.has_columns |= own.opener == "xmltable";
+        let bracket = brackets.last_mut()?;
+        bracket.has_columns |= bracket.opener == "xmltable";
     } else if is(at, &["where", "group", "having", "window", "order"]) {
         brackets.last_mut()?.is_list = false;
     }

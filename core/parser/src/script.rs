@@ -79,7 +79,8 @@ pub(crate) fn statements(cursor: &mut Cursor) -> Result<Vec<Parsed>, SqlError> {
         if cursor.eat_token(&Token::SemiColon) {
             continue;
         }
-        let (start, end) = (cursor.index(), statement_end(cursor));
+        let start = cursor.index();
+        let end = statement_end(cursor);
         let statement = cursor.within(Visible::before(end), grammar::statement)?;
         parsed.push(Parsed { statement, range: cursor.scan.bytes_of(start..end) });
     }
@@ -88,7 +89,8 @@ pub(crate) fn statements(cursor: &mut Cursor) -> Result<Vec<Parsed>, SqlError> {
 
 /// Returns the index of the token after the next statement. A body with BEGIN ATOMIC contains semicolons.
 pub(crate) fn statement_end(cursor: &Cursor) -> usize {
-    let (start, count) = (cursor.index(), cursor.scan.places.len());
+    let start = cursor.index();
+    let count = cursor.scan.places.len();
     let is_end = |at: &usize| matches!(cursor.parser.token_at(*at).token, Token::SemiColon);
     let mut end = (start..count).find(is_end).unwrap_or(count);
     let is = |at: usize, word: &str| cursor.scan.raw(at).eq_ignore_ascii_case(word);

@@ -201,7 +201,10 @@ impl Accumulator {
     /// Creates an accumulator without rows.
     pub fn new(call: &AggregateCall) -> Self {
         use AggregateKind as Kind;
-        let (zero, list) = (Numeric::zero, || State::Items { items: Vec::new(), bytes: 0 });
+        let zero = Numeric::zero;
+        let list = || State::Items { items: Vec::new(), bytes: 0 };
+
+        // Choose the empty state. Aggregates that accumulate the same values share a kind of state.
         let state = match call.kind {
             Kind::CountStar | Kind::Count => State::Count(0),
             Kind::SumInt | Kind::SumBigint => State::Int { count: 0, sum: 0 },
@@ -296,6 +299,7 @@ impl Accumulator {
             State::Mode(values) => values.add(value),
             State::Vector(mean) => mean.add(value.get()?)?,
             State::Items { items, bytes } => {
+                // `string_agg` of `bytea` stores each separator before its value.
                 if let (AggregateKind::StringAgg, [_, separator]) = (kind, args) {
                     *bytes += separator.size_bytes();
                     items.push(separator.clone());
@@ -364,8 +368,10 @@ impl Accumulator {
                 State::Float { count, sum, spread },
                 State::Float { count: more, sum: other, spread: other_spread },
             ) => {
+                // Combine the sums of squared deviations, with a correction for the distance between the two means.
                 if 0 < more && 0 < *count {
-                    let (n1, n2) = (*count as f64, more as f64);
+                    let n1 = *count as f64;
+                    let n2 = more as f64;
                     let gap = *sum / n1 - other / n2;
                     *spread += other_spread + n1 * n2 * gap * gap / (n1 + n2);
                 } else if 0 < more {
@@ -414,6 +420,7 @@ impl Accumulator {
         use AggregateKind as Kind;
         Ok(match &self.state {
             State::Count(count) => Datum::Int8(*count),
+            // Sums, averages and variances of no rows are null.
             State::Int { count: 0, .. }
             | State::Numeric { count: 0, .. }
             | State::Float { count: 0, .. } => Datum::Null,
@@ -469,6 +476,7 @@ impl Accumulator {
             },
             State::Items { items, .. } if items.is_empty() => Datum::Null,
             State::Items { items, .. } if self.kind == Kind::StringAgg => {
+                // The first item is the separator before the first value, which is not part of the result.
                 concat::bytes(&items[1..])?
             }
             State::Items { items, .. } if self.kind == Kind::XmlAgg => xml::text::concat(items)?,
@@ -488,7 +496,8 @@ fn add_float(
     spread: &mut f64,
     number: f64,
 ) -> Result<(), SqlError> {
-    let (old_count, old_sum) = (*count as f64, *sum);
+    let old_count = *count as f64;
+    let old_sum = *sum;
     *count += 1;
     *sum += number;
     check_sum(*sum, [old_sum, number])?;

@@ -70,20 +70,27 @@ pub fn language_tag(locale: &str) -> Result<String, SqlError> {
     if LOCALE_BYTES_MAX < locale.len() {
         return Err(invalid_locale("..."));
     }
+
+    // Split the locale into its language and its settings, which follow `@` or `-u-`.
     let lower = locale.to_ascii_lowercase().replace('_', "-");
     let (tag, older) = lower.split_once('@').unwrap_or((&lower, ""));
     let (language, newer) = tag.trim_end_matches("-x-icu").split_once("-u-").unwrap_or((tag, ""));
-    let mut given = Vec::from_iter(older.split(';').filter_map(|own| own.split_once('=')));
+    let mut given = Vec::from_iter(older.split(';').filter_map(|setting| setting.split_once('=')));
     let mut words = newer.split_terminator('-').peekable();
     while let Some(key) = words.next() {
         given.push((key, words.next_if(|word| 2 < word.len()).unwrap_or("")));
     }
-    let parsed = language.split('.').next().and_then(|own| own.parse::<Locale>().ok());
-    let (mut language, mut settings) =
-        (parsed.map_or("und".to_owned(), |own| own.id.to_string()), String::new());
+    let parsed =
+        language.split('.').next().and_then(|identifier| identifier.parse::<Locale>().ok());
+    let mut language =
+        parsed.map_or("und".to_owned(), |parsed_locale| parsed_locale.id.to_string());
+    let mut settings = String::new();
+
+    // Check each setting, and convert it to its short key and value.
     for (name, value) in given {
-        let value = SYNONYMS.iter().find(|own| own.0 == value).map_or(value, |own| own.1);
-        match SETTINGS.iter().find(|own| own.0 == name || own.1 == name) {
+        let value =
+            SYNONYMS.iter().find(|synonym| synonym.0 == value).map_or(value, |synonym| synonym.1);
+        match SETTINGS.iter().find(|setting| setting.0 == name || setting.1 == name) {
             Some((.., all)) if !all.is_empty() && !all.contains(&value) => {
                 return Err(invalid_locale(locale));
             }
@@ -99,6 +106,8 @@ pub fn language_tag(locale: &str) -> Result<String, SqlError> {
             Some((key, ..)) => settings.extend(["-", key, "-", value]),
         }
     }
+
+    // The library must have a collator for the tag.
     let tag = if settings.is_empty() { language } else { format!("{language}-u{settings}") };
     collator(&tag).map(|_| tag.clone()).ok_or_else(|| invalid_locale(locale))
 }
@@ -177,7 +186,7 @@ pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Da
                 .values
                 .iter()
                 .zip(&rules.values)
-                .map(|(own, rule)| sort_key(own, rule, allowance));
+                .map(|(field, rule)| sort_key(field, rule, allowance));
             Ok(Record::datum(&key_row(&row.ty, rules), keys.collect::<Result<_, _>>()?))
         }
         (Datum::Compound(citext), _) => sort_key(&citext.compared()[0], rule, allowance),
@@ -187,7 +196,9 @@ pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Da
 
 /// Counts the pairs within each run of combining marks.
 fn mark_pairs(value: &str) -> u64 {
-    let (categories, mut run, mut pairs) = (CodePointMapData::<GeneralCategory>::new(), 0, 0);
+    let categories = CodePointMapData::<GeneralCategory>::new();
+    let mut run = 0;
+    let mut pairs = 0;
     for c in value.chars() {
         // The halfwidth sound marks of Japanese are letters, but a collation treats them as marks.
         if !c.is_ascii() && GeneralCategoryGroup::Mark.contains(categories.get(c))
@@ -205,10 +216,11 @@ fn mark_pairs(value: &str) -> u64 {
 /// The key is text, so that an index can store it in place of its string.
 fn string_key(value: &str, rule: &str, allowance: &Allowance) -> Result<Datum, SqlError> {
     allowance.spend(10 + value.len() as u64 + mark_pairs(value) / MARK_PAIRS_PER_UNIT)?;
-    let (tag, mut bytes) = (rule.trim_start_matches('~'), Vec::new());
+    let tag = rule.trim_start_matches('~');
+    let mut bytes = Vec::new();
     LAST.with_borrow_mut(|last| {
-        if last.as_ref().is_none_or(|own| own.0 != tag) {
-            *last = collator(tag).map(|own| (tag.to_owned(), own));
+        if last.as_ref().is_none_or(|cached| cached.0 != tag) {
+            *last = collator(tag).map(|new_collator| (tag.to_owned(), new_collator));
         }
         let Ok(()) = last
             .as_ref()

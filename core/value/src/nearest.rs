@@ -50,13 +50,13 @@ impl VectorPoint {
     /// Returns a hash of the elements.
     pub fn checksum(&self) -> u64 {
         let bytes: Vec<u8> = match self {
-            Self::Dense(all) => all.iter().flat_map(|own| own.to_le_bytes()).collect(),
+            Self::Dense(all) => all.iter().flat_map(|element| element.to_le_bytes()).collect(),
             Self::Sparse(all) => all
                 .iter()
-                .flat_map(|own| [own.0, own.1.to_bits()])
+                .flat_map(|entry| [entry.0, entry.1.to_bits()])
                 .flat_map(u32::to_le_bytes)
                 .collect(),
-            Self::Bits(all) => all.iter().flat_map(|own| own.to_le_bytes()).collect(),
+            Self::Bits(all) => all.iter().flat_map(|word| word.to_le_bytes()).collect(),
         };
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
@@ -65,7 +65,8 @@ impl VectorPoint {
     fn sum(&self, other: &Self, term: impl Fn(f32, f32) -> f32) -> f32 {
         match (self, other) {
             (Self::Dense(left), Self::Dense(right)) => {
-                let (left, right) = (left.as_chunks::<LANES>(), right.as_chunks::<LANES>());
+                let left = left.as_chunks::<LANES>();
+                let right = right.as_chunks::<LANES>();
                 let mut sums = [0.0; LANES];
                 for (a, b) in left.0.iter().zip(right.0) {
                     for ((sum, a), b) in sums.iter_mut().zip(a).zip(b) {
@@ -120,10 +121,10 @@ impl VectorMetric {
         };
         if self == Self::Cosine {
             let norm =
-                Some(point.sum(&point, |a, b| a * b).sqrt()).filter(|own| own.is_normal())?;
+                Some(point.sum(&point, |a, b| a * b).sqrt()).filter(|norm| norm.is_normal())?;
             match &mut point {
-                VectorPoint::Dense(all) => all.iter_mut().for_each(|own| *own /= norm),
-                VectorPoint::Sparse(all) => all.iter_mut().for_each(|own| own.1 /= norm),
+                VectorPoint::Dense(all) => all.iter_mut().for_each(|element| *element /= norm),
+                VectorPoint::Sparse(all) => all.iter_mut().for_each(|entry| entry.1 /= norm),
                 VectorPoint::Bits(_) => {}
             }
         }

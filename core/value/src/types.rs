@@ -513,6 +513,8 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
     if from.oid() == to.oid() || *from == DataType::Unknown {
         return true;
     }
+
+    // Pseudo-types and types with parts have their own rules.
     match (from, to) {
         (_, DataType::Any | DataType::AnyElement) => return true,
         (_, DataType::AnyNonArray) => return !matches!(from, DataType::Array(_)),
@@ -540,9 +542,13 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         }
         _ => {} // decided by `pg_cast`
     }
+
+    // Use the entry of `pg_cast` if there is one.
     if let Some(needed) = cast_context(from, to) {
         return needed <= context;
     }
+
+    // Otherwise only casts to and from strings remain.
     if to.category() == b'S' && *to != DataType::Name {
         return CastContext::Assignment <= context;
     }

@@ -111,7 +111,7 @@ impl ObjectStatement {
         match self {
             Self::CreateRoutine(create) if create.options.is_procedure => "CREATE PROCEDURE",
             Self::CreateRoutine(_) => "CREATE FUNCTION",
-            Self::DefineRoutine(own) => match own.kind {
+            Self::DefineRoutine(definition) => match definition.kind {
                 RoutineKind::Operator => "CREATE OPERATOR",
                 RoutineKind::Cast => "CREATE CAST",
                 _ => "CREATE AGGREGATE",
@@ -120,12 +120,12 @@ impl ObjectStatement {
             Self::DropRoutines(names, _) => {
                 names.first().map_or("DROP", |name| name.kind.words()[2])
             }
-            Self::Linguistic(own) => own.tag(),
+            Self::Linguistic(statement) => statement.tag(),
             Self::ChangeOperator(..) => "ALTER OPERATOR",
             Self::CreateTrigger(_) => "CREATE TRIGGER",
             Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
-            Self::DropAbsent(own) => own.tag,
+            Self::DropAbsent(statement) => statement.tag,
             Self::CreateDomain(..) => "CREATE DOMAIN",
             Self::CreateComposite(..) | Self::CreateRange(..) => "CREATE TYPE",
             Self::AlterDomain(..) => "ALTER DOMAIN",
@@ -133,10 +133,10 @@ impl ObjectStatement {
             Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",
-            Self::Publication(own) => own.tag(),
-            Self::Subscription(own) => own.tag(),
+            Self::Publication(statement) => statement.tag(),
+            Self::Subscription(statement) => statement.tag(),
             Self::Cluster(..) => "CLUSTER",
-            Self::Statistics(own) => match own.action {
+            Self::Statistics(statement) => match statement.action {
                 super::StatisticsAction::Create(..) => "CREATE STATISTICS",
                 super::StatisticsAction::Drop => "DROP STATISTICS",
                 _ => "ALTER STATISTICS",
@@ -160,7 +160,7 @@ impl super::Statement {
     #[inline]
     pub fn may_end_transaction(&self) -> bool {
         matches!(self, Self::Call(_))
-            || matches!(self, Self::Object(own) if matches!(**own, ObjectStatement::Do(_)))
+            || matches!(self, Self::Object(statement) if matches!(**statement, ObjectStatement::Do(_)))
     }
 }
 

@@ -27,7 +27,8 @@ pub(super) fn assignments(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlErr
 
 /// Reads a column that gets a value, with its subscripts and fields.
 pub(super) fn target(cursor: &mut Cursor) -> Result<(Name, Vec<ColumnPart>), SqlError> {
-    let (name, mut parts) = (cursor.name()?, Vec::new());
+    let name = cursor.name()?;
+    let mut parts = Vec::new();
     loop {
         if cursor.eat_token(&Token::Period) {
             parts.push(ColumnPart::Field(cursor.label()?));
@@ -59,11 +60,13 @@ fn one(cursor: &mut Cursor) -> Result<Assignment, SqlError> {
 fn several(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlError> {
     let columns = cursor.parens(target)?;
     cursor.expect_token(&Token::Eq)?;
-    let (start, built, count) = (cursor.index(), budget::built_bytes(), columns.len());
+    let start = cursor.index();
+    let built = budget::built_bytes();
+    let count = columns.len();
     let Expr { kind, position } = cursor.expr()?;
     // Each column gets a copy of the row. The binder recognizes the copies, so that a subquery runs once.
-    let (tokens, text_bytes) =
-        (cursor.index() - start, cursor.scan.bytes_of(start..cursor.index()).len());
+    let tokens = cursor.index() - start;
+    let text_bytes = cursor.scan.bytes_of(start..cursor.index()).len();
     let bytes = (tokens + count) * size_of::<Expr>() + text_bytes + budget::built_bytes() - built;
     let fields = |kind| {
         let row = Expr { kind, position };
@@ -74,6 +77,8 @@ fn several(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlError> {
         };
         Vec::from_iter((1..=count).map(value))
     };
+
+    // A plain row gives each column its item. With a subquery or `*`, the columns select the fields f1, f2, etc.
     let values = match kind {
         ExprKind::Row(items) if items.iter().any(Expr::is_all_fields) => {
             fields(ExprKind::Row(items))

@@ -76,10 +76,11 @@ fn on_conflict(cursor: &mut Cursor) -> Result<OnConflict, SqlError> {
 }
 
 fn update(cursor: &mut Cursor) -> Result<Update, SqlError> {
-    let ((table, only), alias) = (query::relation(cursor)?, alias(cursor)?);
+    let (table, only) = query::relation(cursor)?;
+    let alias = alias(cursor)?;
     let assignments = assignments(cursor)?;
-    let (from, (filter, current_of)) =
-        (cursor.list_after(&["from"], query::table)?, filter(cursor)?);
+    let from = cursor.list_after(&["from"], query::table)?;
+    let (filter, current_of) = filter(cursor)?;
     Ok(Update {
         only,
         table,
@@ -94,9 +95,10 @@ fn update(cursor: &mut Cursor) -> Result<Update, SqlError> {
 
 fn delete(cursor: &mut Cursor) -> Result<Delete, SqlError> {
     cursor.expect("from")?;
-    let ((table, only), alias) = (query::relation(cursor)?, alias(cursor)?);
-    let (using, (filter, current_of)) =
-        (cursor.list_after(&["using"], query::table)?, filter(cursor)?);
+    let (table, only) = query::relation(cursor)?;
+    let alias = alias(cursor)?;
+    let using = cursor.list_after(&["using"], query::table)?;
+    let (filter, current_of) = filter(cursor)?;
     Ok(Delete {
         only,
         table,

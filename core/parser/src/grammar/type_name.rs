@@ -13,8 +13,8 @@ impl Cursor<'_, '_> {
     pub(crate) fn type_name(&mut self) -> Result<TypeName, SqlError> {
         self.refuse(&["SETOF"])?;
         let is_qualified = self.peek_at(1) == Some(&Token::Period);
-        let (position, word) =
-            (self.position(), self.peek_word().filter(|_| !is_qualified).unwrap_or_default());
+        let position = self.position();
+        let word = self.peek_word().filter(|_| !is_qualified).unwrap_or_default();
         let (name, mut modifiers) = match standard(self, &word)? {
             Some((text, modifiers)) => {
                 (ObjectName { parts: vec![Name { text, position }] }, modifiers)
@@ -64,6 +64,8 @@ pub(super) fn modifiers(cursor: &mut Cursor) -> Result<Vec<i64>, SqlError> {
 /// if it is another name.
 fn standard(cursor: &mut Cursor, word: &str) -> Result<Option<(String, Vec<i64>)>, SqlError> {
     let plain = |name: &str, modifiers: Vec<i64>| Ok(Some((name.to_owned(), modifiers)));
+
+    // These names are plain synonyms without modifiers.
     let short = match word {
         "int" | "integer" => "int4",
         "smallint" => "int2",
@@ -105,6 +107,7 @@ fn standard(cursor: &mut Cursor, word: &str) -> Result<Option<(String, Vec<i64>)
                 if word == "bit" { ["bit", "varbit"] } else { ["bpchar", "varchar"] };
             let name = if cursor.eat("varying") { varying } else { fixed };
             let mut modifiers = modifiers(cursor)?;
+            // Without a length, `char` and `bit` have length 1.
             if name == fixed && modifiers.is_empty() {
                 modifiers.push(1);
             }

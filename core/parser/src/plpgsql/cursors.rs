@@ -31,12 +31,16 @@ impl CodeParser<'_, '_> {
         name: &str,
         label: &str,
     ) -> Result<Vec<CodeStep>, SqlError> {
-        let (scroll, scope, mut steps, mut arguments) =
-            (self.scroll(), self.scope, Vec::new(), Vec::new());
+        let scroll = self.scroll();
+        let scope = self.scope;
+        let mut steps = Vec::new();
+        let mut arguments = Vec::new();
         self.expect("cursor")?;
         if self.cursor.peek_is_open() {
-            for (own, ty) in self.cursor.parens(|it| Ok((it.name()?, ddl::type_reference(it)?)))? {
-                let at = self.declare(&own.text, name)?;
+            for (argument_name, ty) in
+                self.cursor.parens(|cursor| Ok((cursor.name()?, ddl::type_reference(cursor)?)))?
+            {
+                let at = self.declare(&argument_name.text, name)?;
                 arguments.push(at);
                 steps.push(CodeStep::Declare(at, ty, None));
             }
@@ -59,16 +63,25 @@ impl CodeParser<'_, '_> {
 
     /// Parses the arguments of a bound cursor, and returns their assignments.
     pub(super) fn cursor_arguments(&mut self, cursor: usize) -> Result<Vec<CodeStep>, SqlError> {
-        let own = &self.code.variables[cursor];
-        let wanted = own.cursor.as_ref().map(|own| own.arguments.clone()).unwrap_or_default();
-        let (shown, position) = (format!("cursor \"{}\"", own.name), self.cursor.position());
+        let cursor_variable = &self.code.variables[cursor];
+        let wanted = cursor_variable
+            .cursor
+            .as_ref()
+            .map(|bound_cursor| bound_cursor.arguments.clone())
+            .unwrap_or_default();
+        let shown = format!("cursor \"{}\"", cursor_variable.name);
+        let position = self.cursor.position();
+
+        // There must be a parenthesis exactly if the cursor has arguments.
         if self.eat("(") == wanted.is_empty() {
             let count = if wanted.is_empty() { " no" } else { "" };
             return Err(syntax_error(format!("{shown} has{count} arguments"), position));
         }
-        let (mut given, mut steps) = (Vec::new(), Vec::new());
+        let mut given = Vec::new();
+        let mut steps = Vec::new();
         for mut variable in wanted.iter().copied() {
             let position = self.cursor.position();
+            // An argument is positional, unless it is written as `name := value`.
             if self.cursor.scan.raw(self.cursor.index() + 1) == ":=" {
                 let name = self.declared_name()?.text;
                 self.cursor.skip(1);
@@ -86,6 +99,7 @@ impl CodeParser<'_, '_> {
             given.push(variable);
             let target = AssignTarget::whole(variable);
             steps.push(CodeStep::Assign(target, self.expression(&[",", ")"])?));
+            // The token after the value shows whether the number of arguments is right.
             let (end, count) =
                 if given.len() < wanted.len() { (",", "not enough") } else { (")", "too many") };
             if !self.eat(end) {
@@ -131,7 +145,11 @@ impl CodeParser<'_, '_> {
             ("forward", Forward(1)),
             ("backward", Forward(-1)),
         ];
-        let (position, mut direction, mut count) = (self.cursor.position(), Forward(1), None);
+
+        // Parse the direction and its count. The default is NEXT.
+        let position = self.cursor.position();
+        let mut direction = Forward(1);
+        let mut count = None;
         let takes_count = !self.is_at(&["next", "prior", "first", "last"]);
         if !at_name(self) {
             direction = self.cursor.choose(&words).unwrap_or(direction);
@@ -149,7 +167,10 @@ impl CodeParser<'_, '_> {
             }
         }
         let _ = self.eat("from") || self.eat("in");
-        let (cursor, mut targets) = (self.variable()?.0, Vec::new());
+
+        // Parse the cursor. Only FETCH has targets.
+        let cursor = self.variable()?.0;
+        let mut targets = Vec::new();
         if !is_move {
             self.expect("into")?;
             targets = self.list(Self::target)?;

@@ -105,8 +105,8 @@ fn parse_body(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
-    let (cursor, code) =
-        (Cursor::new(cursor.dialect, cursor.parser), with_parameters(routine, parameters));
+    let cursor = Cursor::new(cursor.dialect, cursor.parser);
+    let code = with_parameters(routine, parameters);
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut parser = CodeParser {
         line_ends,
@@ -115,7 +115,11 @@ fn parse_body(
         scope: parameters.len().checked_sub(1),
         labels: Vec::new(),
     };
+
+    // Each routine has the variable FOUND.
     parser.declare("found", routine)?;
+
+    // Compiler options such as `#variable_conflict` precede the outer block.
     while parser.eat("#") {
         parser.cursor.refuse(&["OPTION"])?;
         if parser.eat("print_strict_params") {
@@ -126,6 +130,8 @@ fn parse_body(
         parser.cursor.expect("variable_conflict")?;
         parser.code.precedence = Some(NamePrecedence::of_option(&parser.cursor.name()?.text));
     }
+
+    // The body is one block. An error without a position gets the line as its context.
     let label = parser.label()?;
     let block = parser.block(label).map_err(|error| match error.position {
         Some(_) => error,
@@ -164,7 +170,7 @@ impl CodeParser<'_, '_> {
             .scan
             .places
             .get(self.cursor.index())
-            .map_or(usize::MAX, |own| own.bytes.start);
+            .map_or(usize::MAX, |place| place.bytes.start);
         self.line_ends.partition_point(|end| *end < byte) as u32 + 1
     }
 
@@ -173,7 +179,8 @@ impl CodeParser<'_, '_> {
         let scan = self.cursor.scan;
         let text = match gap.0 < gap.1 {
             true => {
-                let (before, after) = (scan.text_of(start..gap.0), scan.text_of(gap.1..end));
+                let before = scan.text_of(start..gap.0);
+                let after = scan.text_of(gap.1..end);
                 let width = (scan.position(gap.1) - scan.position(start)) as usize;
                 [before, &" ".repeat(width.saturating_sub(before.chars().count())), after].concat()
             }
@@ -215,7 +222,8 @@ impl CodeParser<'_, '_> {
 
     /// Skips tokens up to a semicolon, or up to one of `ends` outside of brackets and CASE. Returns the skipped ones.
     pub(super) fn skip_to(&mut self, ends: &[&str]) -> Range<usize> {
-        let (start, mut depth) = (self.cursor.index(), 0usize);
+        let start = self.cursor.index();
+        let mut depth = 0usize;
         while !self.cursor.at_end() && !self.is_at(&[";"]) {
             let is_name = self.cursor.peek_word().is_some()
                 && self.cursor.scan.raw(self.cursor.index().wrapping_sub(1)) == ".";
@@ -307,7 +315,8 @@ impl CodeParser<'_, '_> {
             self.cursor.skip(1);
             return Ok((number - 1, None));
         }
-        let (start, name) = (self.cursor.index(), self.cursor.object_name()?);
+        let start = self.cursor.index();
+        let name = self.cursor.object_name()?;
         let found = self.code.variable(self.scope, &name.parts);
         let Some((variable, parts)) = found else {
             let message = format!("\"{name}\" is not a known variable");
@@ -319,7 +328,8 @@ impl CodeParser<'_, '_> {
     }
 
     pub(super) fn target(&mut self) -> Result<AssignTarget, SqlError> {
-        let (position, (variable, field)) = (self.cursor.position(), self.variable()?);
+        let position = self.cursor.position();
+        let (variable, field) = self.variable()?;
         if let CodeVariable { is_constant: true, name, .. } = &self.code.variables[variable] {
             let message = format!("variable \"{name}\" is declared CONSTANT");
             return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message).at(position));
@@ -368,7 +378,8 @@ impl CodeParser<'_, '_> {
         while !self.is_at(&["end", "else", "elsif", "elseif", "when", "exception"]) {
             let scope = self.scope;
             if !self.eat("null") {
-                let (label, line) = (self.label()?, self.line());
+                let label = self.label()?;
+                let line = self.line();
                 let (what, step) = self.step(label)?;
                 steps.extend([CodeStep::At(line, what), step]);
             }
@@ -380,6 +391,8 @@ impl CodeParser<'_, '_> {
 
     pub(super) fn block(&mut self, label: String) -> Result<CodeStep, SqlError> {
         let mut block = CodeBlock { label, ..CodeBlock::default() };
+
+        // Parse the declarations. The word DECLARE may be repeated among them.
         if self.eat("declare") {
             while !self.is_at(&["begin"]) {
                 if !self.eat("declare") {
@@ -395,6 +408,8 @@ impl CodeParser<'_, '_> {
         self.expect("begin")?;
         self.labels.push(Label { name: block.label.clone(), is_loop: false });
         block.steps = self.steps()?;
+
+        // The handlers have the variables SQLSTATE and SQLERRM. A condition of `None` means OTHERS.
         if self.eat("exception") {
             block.state = self.declare("sqlstate", "")?;
             self.declare("sqlerrm", "")?;
@@ -437,7 +452,8 @@ impl CodeParser<'_, '_> {
         if self.is_at(&["cursor", "scroll", "no"]) {
             return self.declare_cursor(&name, label);
         }
-        let (is_constant, ty) = (self.eat("constant"), ddl::type_reference(&mut self.cursor)?);
+        let is_constant = self.eat("constant");
+        let ty = ddl::type_reference(&mut self.cursor)?;
         self.cursor.refuse(&["COLLATE"])?;
         let not_null = self.cursor.eat_all(&["not", "null"]);
         let value = (self.eat(":=") || self.eat("=") || self.eat("default"))

@@ -18,6 +18,7 @@ const CASE_OPERAND: &str = "case operand";
 impl CodeParser<'_, '_> {
     /// Parses a statement without its label and its semicolon. Returns it with its description in CONTEXT.
     pub(super) fn step(&mut self, label: String) -> Result<(&'static str, CodeStep), SqlError> {
+        // An assignment is recognized by its second token, because its variable can have any name.
         if matches!(self.cursor.scan.raw(self.cursor.index() + 1), ":=" | "=" | "." | "[") {
             return Ok(("at assignment", self.assignment()?));
         }
@@ -47,6 +48,7 @@ impl CodeParser<'_, '_> {
                 ("at ASSERT", CodeStep::Assert(self.expression(&[","])?, self.after(",", &[])?))
             }
             "perform" => {
+                // `PERFORM x` runs as `SELECT x`. The offset moves back by the length of the prefix.
                 let site = self.expression(&[])?;
                 let source = &mut self.code.sites[site].source;
                 *source = SiteSource::statement(
@@ -72,6 +74,7 @@ impl CodeParser<'_, '_> {
                 )
             }
             _ => {
+                // Any other statement is SQL.
                 self.cursor.seek(self.cursor.index() - 1);
                 (if word == "call" { "at CALL" } else { "at SQL statement" }, self.sql()?)
             }
@@ -79,7 +82,8 @@ impl CodeParser<'_, '_> {
     }
 
     fn assignment(&mut self) -> Result<CodeStep, SqlError> {
-        let (start, target) = (self.cursor.index(), self.target()?);
+        let start = self.cursor.index();
+        let target = self.target()?;
         self.expect_equals()?;
         let site = self.expression(&[])?;
         let kind =
@@ -116,7 +120,8 @@ impl CodeParser<'_, '_> {
     }
 
     fn sql(&mut self) -> Result<CodeStep, SqlError> {
-        let (start, scan) = (self.cursor.index(), self.cursor.scan);
+        let start = self.cursor.index();
+        let scan = self.cursor.scan;
         if self.cursor.at_word("create") {
             let end = crate::script::statement_end(&self.cursor);
             self.cursor.skip(end - start);
@@ -153,7 +158,8 @@ impl CodeParser<'_, '_> {
     }
 
     fn execute(&mut self) -> Result<CodeStep, SqlError> {
-        let (text, mut values) = (self.expression(&["into", "using"])?, self.using()?);
+        let text = self.expression(&["into", "using"])?;
+        let mut values = self.using()?;
         let (into, strict) = self.destination()?;
         values.extend(self.using()?);
         Ok(CodeStep::Run { query: CodeQuery::Dynamic(text, values), into, strict })
@@ -181,10 +187,12 @@ impl CodeParser<'_, '_> {
 
     /// The operand of CASE is evaluated once, into a variable that has no declared type.
     fn case(&mut self) -> Result<CodeStep, SqlError> {
-        let (mut steps, mut branches, has_operand) =
-            (Vec::new(), Vec::new(), !self.is_at(&["when"]));
+        let mut steps = Vec::new();
+        let mut branches = Vec::new();
+        let has_operand = !self.is_at(&["when"]);
         if has_operand {
-            let (value, variable) = (self.expression(&["when"])?, self.declare(CASE_OPERAND, "")?);
+            let value = self.expression(&["when"])?;
+            let variable = self.declare(CASE_OPERAND, "")?;
             steps.push(CodeStep::Assign(AssignTarget::whole(variable), value));
         }
         while self.eat("when") {
@@ -216,6 +224,8 @@ impl CodeParser<'_, '_> {
 
     fn repeat(&mut self, label: String) -> Result<(&'static str, CodeStep), SqlError> {
         let mut steps = Vec::new();
+
+        // Parse the head of the loop. A plain LOOP is a WHILE without a condition.
         let kind = if self.eat("for") {
             self.iteration(&label, &mut steps)?
         } else if self.eat("foreach") {
@@ -236,12 +246,16 @@ impl CodeParser<'_, '_> {
             LoopKind::Rows(..) => "at FOR over EXECUTE statement",
             LoopKind::Elements(..) => "at FOREACH over array",
         };
+
+        // Parse the body. The label is visible to EXIT and CONTINUE in it.
         self.expect("loop")?;
         self.labels.push(Label { name: label.clone(), is_loop: true });
         let step = CodeStep::Loop(label, kind, self.steps()?);
         self.expect("end")?;
         self.expect("loop")?;
         self.end_label();
+
+        // A loop over a cursor with arguments becomes a block that assigns them first.
         if steps.is_empty() {
             return Ok((what, step));
         }
@@ -257,6 +271,8 @@ impl CodeParser<'_, '_> {
         self.skip_to(&["in"]);
         self.expect("in")?;
         let reverse = self.eat("reverse");
+
+        // Look ahead: `..` before LOOP means a range of integers.
         let tokens = self.skip_to(&["loop", ".."]);
         if self.is_at(&[".."]) {
             self.cursor.seek(tokens.start);
@@ -272,6 +288,8 @@ impl CodeParser<'_, '_> {
                 by,
             });
         }
+
+        // Otherwise the loop runs over a bound cursor, if the next name is one.
         self.cursor.seek(tokens.start);
         let bound = self
             .variable()
@@ -292,6 +310,8 @@ impl CodeParser<'_, '_> {
                 FetchStep { cursor, direction, count: None, targets },
             ));
         }
+
+        // Otherwise it runs over a query. Parse the part before IN again, now as a list of targets.
         self.cursor.seek(start);
         let targets = self.list(Self::target)?;
         self.expect("in")?;
@@ -331,7 +351,8 @@ impl CodeParser<'_, '_> {
 
 /// Parses the values after WHEN. Returns a query that compares them with the operand of CASE.
 fn comparison(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let (position, list) = (cursor.position(), cursor.list(Cursor::expr)?);
+    let position = cursor.position();
+    let list = cursor.list(Cursor::expr)?;
     let operand = Box::new(Expr::column(vec![Name::new(CASE_OPERAND, true, position)]));
     let expr = Expr { kind: ExprKind::InList { operand, list, negated: false }, position };
     Ok(Statement::Query(Box::new(Query::selecting(

@@ -15,10 +15,11 @@ pub(super) struct MeanVector {
 
 impl MeanVector {
     pub(super) fn add(&mut self, vector: &Compound) -> Result<(), SqlError> {
-        let (all, length) = (elements(vector), (0 < self.count).then_some(self.sums.len() as u32));
+        let all = elements(vector);
+        let length = (0 < self.count).then_some(self.sums.len() as u32);
         check_dimensions(CompoundType { oid: vector.oid, length }, all.len())?;
         self.sums.resize(all.len(), 0.0);
-        self.sums.iter_mut().zip(all).for_each(|(sum, own)| *sum += f64::from(own));
+        self.sums.iter_mut().zip(all).for_each(|(sum, element)| *sum += f64::from(element));
         self.count += 1;
         Ok(())
     }

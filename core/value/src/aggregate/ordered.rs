@@ -45,7 +45,10 @@ impl Percentiles {
                 one => std::slice::from_ref(one),
             };
             self.wanted = self.expected.map(|count| {
-                fractions.iter().flat_map(|own| positions(super::float(own), count)).collect()
+                fractions
+                    .iter()
+                    .flat_map(|fraction| positions(super::float(fraction), count))
+                    .collect()
             });
         }
         if self.wanted.as_ref().is_none_or(|wanted| wanted.contains(&self.count)) {
@@ -79,7 +82,7 @@ fn percentile(values: &Percentiles, fraction: f64, interpolate: bool) -> Result<
         return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
     }
     let Percentiles { kept, count, .. } = values;
-    let value = |at: usize| kept[kept.partition_point(|(own, _)| *own < at)].1.clone();
+    let value = |at: usize| kept[kept.partition_point(|(position, _)| *position < at)].1.clone();
     let [discrete, low, high] = positions(fraction, *count).map(value);
     if !interpolate {
         return Ok(discrete);

@@ -56,7 +56,8 @@ impl PairSums {
         self.sum_x += x;
         self.sum_y += y;
         if 0.0 < before {
-            let (step_x, step_y) = (x * count - self.sum_x, y * count - self.sum_y);
+            let step_x = x * count - self.sum_x;
+            let step_y = y * count - self.sum_y;
             let scale = 1.0 / (count * before);
             self.spread_x += step_x * step_x * scale;
             self.spread_y += step_y * step_y * scale;

@@ -266,9 +266,10 @@ fn read_moment(reader: &mut Reader<'_>) -> Result<i64, SqlError> {
 pub fn read_text(bytes: &[u8]) -> Result<&str, SqlError> {
     let refuse = |at: usize| {
         // PostgreSQL shows as many bytes as the first one announces.
-        let length = Some(bytes[at].leading_ones() as usize).filter(|own| (2..=4).contains(own));
-        let own = bytes[at..].iter().take(length.unwrap_or(1));
-        let shown: Vec<String> = own.map(|byte| format!("0x{byte:02x}")).collect();
+        let length =
+            Some(bytes[at].leading_ones() as usize).filter(|length| (2..=4).contains(length));
+        let sequence = bytes[at..].iter().take(length.unwrap_or(1));
+        let shown: Vec<String> = sequence.map(|byte| format!("0x{byte:02x}")).collect();
         let message = format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" "));
         SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message)
     };
@@ -324,7 +325,8 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
         count if count as usize <= DIMENSIONS_MAX => {}
         _ => return Err(too_many_dimensions()),
     }
-    let (mut shape, mut lows) = (Vec::new(), Vec::new());
+    let mut shape = Vec::new();
+    let mut lows = Vec::new();
     for _ in 0..dimensions {
         shape.push(usize::try_from(i32::from_be_bytes(fixed(reader)?)).unwrap_or(usize::MAX));
         lows.push(i32::from_be_bytes(fixed(reader)?));
@@ -334,7 +336,8 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     if reader.rest().len() / 4 < count {
         return Err(bad("insufficient data left in message"));
     }
-    let (mut items, mut size) = (Vec::new(), InputSize::default());
+    let mut items = Vec::new();
+    let mut size = InputSize::default();
     for _ in 0..count {
         items.push(size.counted(read_sized(element, reader)?)?);
     }

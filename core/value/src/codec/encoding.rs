@@ -65,11 +65,12 @@ impl Encoding {
     /// Returns the encoding with a name. Only letters and digits count, in any case.
     pub fn named(name: &str) -> Option<Self> {
         fn plain(name: &str) -> impl Iterator<Item = u8> {
-            name.bytes().filter(u8::is_ascii_alphanumeric).map(|own| own.to_ascii_lowercase())
+            name.bytes().filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase())
         }
-        let is_it = |own: &str| !own.is_empty() && plain(own).eq(plain(name));
+        let is_it = |candidate: &str| !candidate.is_empty() && plain(candidate).eq(plain(name));
         let mut all = (0..).zip(&ENCODINGS).filter(|_| name.len() < 64);
-        all.find(|(_, own)| is_it(own.0) || own.1.split(' ').any(is_it)).map(|own| Self(own.0))
+        all.find(|(_, encoding)| is_it(encoding.0) || encoding.1.split(' ').any(is_it))
+            .map(|numbered_encoding| Self(numbered_encoding.0))
     }
 
     /// Returns the encoding with one of PostgreSQL's numbers.
@@ -138,7 +139,9 @@ impl Encoding {
     fn correction(self, bytes: &[u8], found: Option<char>) -> Option<char> {
         match (self.name(), bytes) {
             ("LATIN1" | "LATIN5", [control @ 0..=0x9f]) => Some(char::from(*control)),
-            (name, _) if name.starts_with("WIN") => found.filter(|own| !own.is_control()),
+            (name, _) if name.starts_with("WIN") => {
+                found.filter(|character| !character.is_control())
+            }
             ("KOI8U", [0xae]) => Some('\u{255d}'),
             ("KOI8U", [0xbe]) => Some('\u{256c}'),
             ("EUC_CN", [0xa1, 0xa4]) => Some('\u{30fb}'),
@@ -147,7 +150,7 @@ impl Encoding {
             // The library has the supersets of Windows.
             ("GBK" | "EUC_CN", [0xa2, 0xe3]) | ("EUC_JP", [0xf9..=0xfc, _]) => None,
             ("EUC_CN" | "EUC_KR", [0..=0xa0, _] | [_, 0..=0xa0]) => None,
-            _ => found.filter(|own| !('\u{e000}'..='\u{f8ff}').contains(own)),
+            _ => found.filter(|character| !('\u{e000}'..='\u{f8ff}').contains(character)),
         }
     }
 
@@ -155,7 +158,8 @@ impl Encoding {
         static TABLES: [OnceLock<CodeTable>; ENCODINGS.len()] = [const { OnceLock::new() }; _];
         TABLES[usize::from(self.0)].get_or_init(|| {
             let last = if self.length_max() == 1 { 0xff } else { u16::MAX };
-            let (characters, codes) = (vec!['\0'; usize::from(last) + 1], vec![0; 1 << 16]);
+            let characters = vec!['\0'; usize::from(last) + 1];
+            let codes = vec![0; 1 << 16];
             let mut table = CodeTable { characters, codes };
             let label = ENCODINGS[usize::from(self.0)].3.as_bytes();
             let Some(library) = encoding_rs::Encoding::for_label(label) else { return table };
@@ -185,8 +189,8 @@ impl Encoding {
         work::charge((bytes.len() / BYTES_PER_UNIT) as u64);
         let table = self.table();
         while let Some(&first) = bytes.first() {
-            let Some((own, rest)) = bytes.split_at_checked(self.length(first)) else { break };
-            let code = match *own {
+            let Some((sequence, rest)) = bytes.split_at_checked(self.length(first)) else { break };
+            let code = match *sequence {
                 [high, low @ 0x80..=0xff] => [high, low],
                 [high, low] if self != Self::EUC_JP => [high, low],
                 [_, high @ 0x80..=0xff, low @ 0x80..=0xff] => [high, low & 0x7f],
@@ -206,13 +210,16 @@ impl Encoding {
     /// Returns the error for a rest of [`Self::decode_start`] that is not empty: 22021 if it is malformed, otherwise 22P05.
     pub fn undecodable(self, rest: &[u8]) -> SqlError {
         let length = rest.first().map_or(1, |first| self.length(*first));
-        let own = &rest[..length.min(rest.len())];
+        let sequence = &rest[..length.min(rest.len())];
         let least = if self.is_euc() { 0xa1 } else { 0x40 };
-        if own.len() == length && own[0] != 0 && own[1..].iter().all(|byte| least <= *byte) {
-            return untranslatable(own, self, Self::UTF8);
+        if sequence.len() == length
+            && sequence[0] != 0
+            && sequence[1..].iter().all(|byte| least <= *byte)
+        {
+            return untranslatable(sequence, self, Self::UTF8);
         }
         let message =
-            format!("invalid byte sequence for encoding \"{}\": {}", self.name(), shown(own));
+            format!("invalid byte sequence for encoding \"{}\": {}", self.name(), shown(sequence));
         SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message)
     }
 
@@ -239,9 +246,9 @@ impl Encoding {
             return "";
         }
         let table = self.table();
-        for (at, own) in text.char_indices() {
-            match table.codes.get(own as usize) {
-                _ if own.is_ascii() => out.push(own as u8),
+        for (at, character) in text.char_indices() {
+            match table.codes.get(character as usize) {
+                _ if character.is_ascii() => out.push(character as u8),
                 None | Some(0) => return &text[at..],
                 Some(code) => {
                     let (buffer, start) = self.bytes_of(*code);
@@ -283,7 +290,9 @@ fn shown(bytes: &[u8]) -> String {
 }
 
 fn untranslatable(bytes: &[u8], from: Encoding, to: Encoding) -> SqlError {
-    let (bytes, from, to) = (shown(bytes), from.name(), to.name());
+    let bytes = shown(bytes);
+    let from = from.name();
+    let to = to.name();
     let message = format!(
         "character with byte sequence {bytes} in encoding \"{from}\" has no equivalent in encoding \"{to}\""
     );
@@ -297,8 +306,8 @@ mod tests {
     #[test]
     fn each_character_of_each_table_is_decoded_to_itself() {
         let all = (0..).map_while(Encoding::numbered);
-        for encoding in all.filter(|own| own.converts() && own.supported().is_ok()) {
-            let known = |own: &char| encoding.table().codes[*own as usize] != 0;
+        for encoding in all.filter(|encoding| encoding.converts() && encoding.supported().is_ok()) {
+            let known = |character: &char| encoding.table().codes[*character as usize] != 0;
             let text = String::from_iter(('\u{80}'..='\u{ffff}').filter(known));
             assert!(80 <= text.chars().count(), "{} has no table", encoding.name());
             assert_eq!(encoding.decode(&encoding.encode_lossy(&text)), Ok(text));

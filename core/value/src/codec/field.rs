@@ -80,6 +80,7 @@ pub fn encode_field(out: &mut Vec<u8>, ty: &DataType, datum: &Datum) -> bool {
             return encode_parts(out, ty.parts().iter(), &value.parts);
         }
         (DataType::Row(ty), Datum::Record(record)) if !ty.gaps.0.is_empty() => {
+            // A dropped field keeps its place in the stored form, as a null.
             let mut values = record.values.clone();
             ty.gaps.0.keys().for_each(|at| values.insert(values.len().min(*at), Datum::Null));
             return encode_parts(out, stored_types(ty), &values);
@@ -154,6 +155,8 @@ pub(crate) fn decode_items(element: &DataType, bytes: &[u8]) -> Result<Array, Co
     if reader.rest().len() < count {
         return Err(CodecError::Malformed("more array elements than bytes"));
     }
+
+    // Each element follows its length plus one. A zero stands for null.
     let mut items = Vec::with_capacity(count);
     for _ in 0..count {
         let len = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
@@ -167,12 +170,16 @@ pub(crate) fn decode_items(element: &DataType, bytes: &[u8]) -> Result<Array, Co
             return Err(CodecError::Malformed("bytes after an array element"));
         }
     }
+
+    // The lengths of the dimensions may follow, and after a zero byte their lower bounds.
     let mut shape = Vec::new();
     while reader.rest().first().is_some_and(|byte| *byte != 0) && shape.len() <= DIMENSIONS_MAX {
         shape.push(usize::try_from(reader.varint()?).unwrap_or(usize::MAX));
     }
     let (lows, rest) = reader.rest().get(1..).unwrap_or_default().as_chunks::<4>();
     let lows = Vec::from_iter(lows.iter().copied().map(i32::from_le_bytes));
+
+    // Accept only the canonical encoding of the shape and the bounds.
     Array::shaped(element.clone(), items, &shape)
         .and_then(|array| array.starting_at(&lows).ok())
         .filter(|array| *array.lengths == shape && *array.lows == lows)
@@ -289,7 +296,9 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
             let all = decode_parts(reader, stored_types(ty))?.into_iter().enumerate();
             Record::datum(
                 ty,
-                all.filter(|own| !ty.gaps.0.contains_key(&own.0)).map(|own| own.1).collect(),
+                all.filter(|field| !ty.gaps.0.contains_key(&field.0))
+                    .map(|field| field.1)
+                    .collect(),
             )
         }
         DataType::Row(ty) => Record::datum(ty, decode_parts(reader, ty.types())?),
@@ -336,8 +345,9 @@ impl FieldGaps {
     pub fn add(&mut self, at: usize, ty: &DataType) {
         use DataType::{Bool, Bytea, Int2, Int4, Int8, Uuid};
         let place = self.0.keys().fold(at, |place, gap| place + usize::from(*gap <= place));
-        let alike =
-            [Bool, Int2, Int4, Int8, Uuid].into_iter().find(|own| fixed_len(own) == fixed_len(ty));
+        let alike = [Bool, Int2, Int4, Int8, Uuid]
+            .into_iter()
+            .find(|candidate| fixed_len(candidate) == fixed_len(ty));
         self.0.insert(place, alike.unwrap_or(Bytea));
     }
 }

@@ -70,6 +70,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
         Datum::Null => {} // handled above
         Datum::Bool(value) => out.push(u8::from(*value)),
         Datum::Int2(value) => {
+            // Flip the sign bit of integers, so that negative numbers sort first.
             out.extend_from_slice(&((*value as u16) ^ 0x8000).to_be_bytes());
         }
         Datum::Int4(value) | Datum::Date(value) => {
@@ -81,6 +82,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
         | Datum::Timestamptz(value) => out.extend_from_slice(&flip64(*value).to_be_bytes()),
         Datum::Oid(value) => out.extend_from_slice(&value.to_be_bytes()),
         Datum::Float4(value) => {
+            // Make all NaNs equal, and -0 equal to 0. Invert negative numbers, so that the bits sort like the values.
             let plain = if value.is_nan() { f32::NAN } else { *value + 0.0 };
             let bits = plain.to_bits();
             let flipped = if bits >> 31 == 1 { !bits } else { bits ^ 0x8000_0000 };
@@ -104,6 +106,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
         Datum::Uuid(value) => out.extend_from_slice(&value.to_be_bytes()),
         Datum::Enum(value) => out.extend_from_slice(&value.place.to_be_bytes()),
         Datum::Array(array) => {
+            // Arrays sort by their elements, then by their dimensions and lower bounds.
             for item in &array.items {
                 out.push(ARRAY_MORE);
                 encode(out, &item.as_written());
@@ -331,7 +334,9 @@ fn decode_array(reader: &mut KeyReader<'_>, element: &DataType) -> Result<Datum,
     if element.is_nested() {
         return Err(CodecError::Malformed("array of arrays in a key"));
     }
-    let (mut items, mut shape, mut lows) = (Vec::new(), Vec::<usize>::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut shape = Vec::<usize>::new();
+    let mut lows = Vec::new();
     loop {
         match reader.u8()? {
             ARRAY_END => break,
@@ -391,7 +396,8 @@ fn decode_numeric(reader: &mut KeyReader<'_>) -> Result<Numeric, CodecError> {
 fn decode_interval(reader: &mut KeyReader<'_>) -> Result<Datum, CodecError> {
     let span = (u128::from_be_bytes(reader.array()?) ^ (1 << 127)) as i128;
     let day = i128::from(DAY_MICROS);
-    let (months, rest) = (span / (day * 30), span % (day * 30));
+    let months = span / (day * 30);
+    let rest = span % (day * 30);
     let months =
         i32::try_from(months).map_err(|_| CodecError::Malformed("interval out of range"))?;
     let days = i32::try_from(rest / day).unwrap_or(0);

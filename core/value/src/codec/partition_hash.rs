@@ -19,8 +19,11 @@ pub fn partition_hash(key: &[Datum]) -> u64 {
             value,
             Datum::Array(_) | Datum::Record(_) | Datum::Compound(_) | Datum::Json(_)
         );
-        let own = if has_parts { key_hash(value, SEED) } else { scalar_hash(value, SEED) };
-        all ^ own.wrapping_add(0x49a0_f4dd_15e5_a8e3).wrapping_add(all << 54).wrapping_add(all >> 7)
+        let value_hash = if has_parts { key_hash(value, SEED) } else { scalar_hash(value, SEED) };
+        all ^ value_hash
+            .wrapping_add(0x49a0_f4dd_15e5_a8e3)
+            .wrapping_add(all << 54)
+            .wrapping_add(all >> 7)
     })
 }
 
@@ -38,18 +41,19 @@ pub(crate) fn scalar_hash(value: &Datum, seed: u64) -> u64 {
         }
     };
     match value {
-        Datum::Bool(own) => integer((*own).into()),
-        Datum::Int2(own) => integer((*own).into()),
-        Datum::Oid(own) => integer((*own).into()),
-        Datum::Int4(own) | Datum::Date(own) => integer((*own).into()),
-        Datum::Int8(own) | Datum::Time(own) | Datum::Timestamp(own) | Datum::Timestamptz(own) => {
-            integer(*own)
-        }
-        Datum::Float4(own) => float((*own).into()),
-        Datum::Float8(own) => float(*own),
+        Datum::Bool(flag) => integer((*flag).into()),
+        Datum::Int2(number) => integer((*number).into()),
+        Datum::Oid(number) => integer((*number).into()),
+        Datum::Int4(number) | Datum::Date(number) => integer((*number).into()),
+        Datum::Int8(number)
+        | Datum::Time(number)
+        | Datum::Timestamp(number)
+        | Datum::Timestamptz(number) => integer(*number),
+        Datum::Float4(number) => float((*number).into()),
+        Datum::Float8(number) => float(*number),
         Datum::Text(text) | Datum::Char(text, _) => lookup3(text.as_bytes()),
         Datum::Bytea(bytes) => lookup3(bytes),
-        Datum::Uuid(own) => lookup3(&own.to_be_bytes()),
+        Datum::Uuid(uuid) => lookup3(&uuid.to_be_bytes()),
         Datum::Numeric(number) if !number.is_finite() => seed,
         Datum::Numeric(number) if number.digits().is_empty() => seed.wrapping_sub(1),
         Datum::Numeric(number) => {
@@ -87,7 +91,8 @@ pub(crate) fn seeded_hash(bytes: &[u8], seed: u64) -> u64 {
     let [a, b, c] = words(&std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)));
     state = add(state, [a, b, c << 8]);
     for (round, bits) in [14, 11, 25, 16, 4, 14, 24].into_iter().enumerate() {
-        let (x, y) = ((round + 2) % 3, (round + 1) % 3);
+        let x = (round + 2) % 3;
+        let y = (round + 1) % 3;
         state[x] = (state[x] ^ state[y]).wrapping_sub(state[y].rotate_left(bits));
     }
     u64::from(state[1]) << 32 | u64::from(state[2])

@@ -34,7 +34,7 @@ impl Recoding {
         let Some(ty) = ty.filter(|ty| !is_one_string(ty)) else { return self.text(bytes, out) };
         let mut rest = Reader::new(bytes);
         let mut copy = |rest: &mut Reader<'_>, count: usize| {
-            rest.take(count).map(|own| out.extend_from_slice(own)).map_err(short)
+            rest.take(count).map(|copied_bytes| out.extend_from_slice(copied_bytes)).map_err(short)
         };
         match ty {
             DataType::Array(element) => {
@@ -132,7 +132,9 @@ fn is_one_string(ty: &DataType) -> bool {
 /// Whether the binary format of another type can contain strings.
 fn has_strings(ty: &DataType) -> bool {
     match ty {
-        DataType::Range(own) => is_one_string(&own.bound) || has_strings(own.bound.innermost()),
+        DataType::Range(range_type) => {
+            is_one_string(&range_type.bound) || has_strings(range_type.bound.innermost())
+        }
         _ => matches!(ty.oid(), oid::TSVECTOR | oid::TSQUERY | oid::RECORD | oid::ANYARRAY),
     }
 }

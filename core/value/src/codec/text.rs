@@ -94,6 +94,7 @@ impl Datum {
         options: &RenderOptions<'_>,
         sink: &mut TextSink,
     ) -> Result<(), SqlError> {
+        // Check the size of a long value before it is written.
         let out = sink.admit(match self {
             Self::Text(text) | Self::Json(text) => text.len(),
             Self::Char(text, _) => text.len() + self.blanks(),

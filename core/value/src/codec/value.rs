@@ -111,29 +111,38 @@ impl RowEncoder {
             let message = format!("row has {} values for {} columns", row.len(), self.types.len());
             return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
         }
+
+        // Write the header, the number of stored columns, and the bitmap of nulls.
         let header = ValueHeader { flags: 0, stamp };
         header.encode(out);
         put_varint(out, self.stored as u64);
-        let (bitmap, mut large_bytes) = (out.len(), 0);
+        let bitmap = out.len();
+        let mut large_bytes = 0;
         out.resize(bitmap + self.stored.div_ceil(8), 0);
+
+        // Dropped columns keep their place, and are null.
         if row.len() < self.stored {
             for at in (0..self.stored).filter(|at| !self.slots.contains(at)) {
                 out[bitmap + at / 8] |= 1 << (at % 8);
             }
         }
+
+        // Append the values. For a large value the row may contain a reference.
         for (at, (datum, ty)) in self.slots.iter().zip(row.iter().zip(&self.types)) {
             if datum.is_null() {
                 out[bitmap + at / 8] |= 1 << (at % 8);
             } else if !encode_field(out, ty, datum) {
-                if let Some(own) = LargeReference::in_column(datum, ty) {
-                    own.encode(out);
-                    large_bytes += own.size_bytes();
+                if let Some(reference) = LargeReference::in_column(datum, ty) {
+                    reference.encode(out);
+                    large_bytes += reference.size_bytes();
                     continue;
                 }
                 let message = format!("column {} of type {ty} cannot hold {datum:?}", at + 1);
                 return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
             }
         }
+
+        // The limit of a row includes its large values.
         if limit::ROW_BYTES_MAX < out.len() + large_bytes {
             let message = format!("row is too big: size {}", out.len() + large_bytes);
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
@@ -232,6 +241,7 @@ impl RowDecoder {
         mut is_wanted: impl FnMut(usize) -> bool,
         mut take: impl FnMut(usize, StoredField<'_, '_>) -> Result<(), CodecError>,
     ) -> Result<(), CodecError> {
+        // Read the header, the number of stored columns, and the bitmap of nulls.
         let (header, body) = ValueHeader::decode(value)?;
         if header.flags & flag::TOMBSTONE != 0 {
             return Err(CodecError::Malformed("a tombstone has no columns"));
@@ -242,6 +252,8 @@ impl RowDecoder {
             return Err(CodecError::Malformed("too many columns"));
         }
         let bitmap = reader.take(stored.div_ceil(8))?;
+
+        // Pass on the wanted fields and skip the others. A column that is newer than the row has its default.
         for (at, StoredColumn { ty, len, column }) in self.stored.iter().enumerate() {
             if column.is_some_and(|column| end <= column) {
                 break;

@@ -65,6 +65,7 @@ pub fn cast(
     explicit: bool,
     context: &EvalContext<'_>,
 ) -> Result<Datum, SqlError> {
+    // Choose the conversion by the value and the target type. `None` means that no conversion applies.
     let converted = match (datum, to) {
         (Datum::Null, _) => return Ok(Datum::Null),
         (Datum::Text(text), _) => Some(cast_text(text, from, to, explicit, context)?),
@@ -96,6 +97,7 @@ pub fn cast(
             })
         }
         (Datum::Compound(value), _) => {
+            // Cast other compound values through a simple value, or else through their text.
             let simple = match cast_through(value, to)? {
                 Some(simple) => simple,
                 None => Datum::text(&datum.to_text(from, &context.render_options())?),
@@ -127,6 +129,8 @@ pub fn cast(
         (Datum::Numeric(value), _) => cast_numeric(value, to)?,
         _ => cast_datetime(datum, to, context)?,
     };
+
+    // Without a conversion, the value must already have the target type.
     match converted {
         Some(converted) => Ok(converted),
         None if from.oid() == to.oid() || datum.natural_type() == *to => Ok(datum.clone()),
@@ -389,9 +393,13 @@ fn cast_record(
         // The type has changed since a variable got the value.
         let values =
             to.types().enumerate().map(|(at, ty)| match to.earlier_position(at, &record.ty) {
-                Some(own) => {
-                    cast(&record.values[own], &record.ty.fields[own].1, ty, explicit, context)
-                }
+                Some(old_position) => cast(
+                    &record.values[old_position],
+                    &record.ty.fields[old_position].1,
+                    ty,
+                    explicit,
+                    context,
+                ),
                 None => Ok(Datum::Null),
             });
         return Ok(Record::datum(to, collect_parts(values)?));

@@ -76,8 +76,10 @@ impl Classes<'_> {
                 return Ok(());
             }
             Ast::Repetition(repetition) => return self.visit(&mut repetition.ast),
-            Ast::Alternation(all) => return all.asts.iter_mut().try_for_each(|it| self.visit(it)),
-            Ast::Concat(all) => return all.asts.iter_mut().try_for_each(|it| self.visit(it)),
+            Ast::Alternation(all) => {
+                return all.asts.iter_mut().try_for_each(|child| self.visit(child));
+            }
+            Ast::Concat(all) => return all.asts.iter_mut().try_for_each(|child| self.visit(child)),
             Ast::Empty(_) | Ast::Literal(_) | Ast::Dot(_) | Ast::Assertion(_) => return Ok(()),
             Ast::ClassPerl(class) => {
                 let kind = ClassSet::Item(ClassSetItem::Perl((**class).clone()));
@@ -144,13 +146,15 @@ impl Classes<'_> {
     fn folded(&mut self, class: ClassBracketed) -> Result<Ast, Refusal> {
         let ClassBracketed { span, negated, kind } = class;
         let inner = ClassBracketed { span, negated: false, kind };
-        let own = Translator::new().translate(self.pattern, &Ast::class_bracketed(inner.clone()));
+        let translated =
+            Translator::new().translate(self.pattern, &Ast::class_bracketed(inner.clone()));
         let literal = |c| ast::Literal { span, kind: ast::LiteralKind::Verbatim, c };
         let range = |range: &ClassUnicodeRange| {
-            let (start, end) = (literal(range.start()), literal(range.end()));
+            let start = literal(range.start());
+            let end = literal(range.end());
             ClassSetItem::Range(ast::ClassSetRange { span, start, end })
         };
-        let others = self.other_cases(&characters(own.map_err(malformed)?))?;
+        let others = self.other_cases(&characters(translated.map_err(malformed)?))?;
         let mut items: Vec<ClassSetItem> = others.iter().map(range).collect();
         self.spend((items.len() as u64).pow(2) / RANGES_PER_UNIT)?;
         items.push(ClassSetItem::Bracketed(Box::new(inner)));

@@ -26,9 +26,11 @@ impl<'a> Evaluation<'a> {
                 stacked(element, collected.into_items())?
             }
             Expr::Subscript { array, index, base } => {
-                let (array, index) = (self.value(array, depth)?, self.value(index, depth)?);
-                if let Datum::Compound(own) = &*array {
-                    let part = || Figure::of(own)?.part(index.as_i64()?.try_into().ok()?);
+                let array = self.value(array, depth)?;
+                let index = self.value(index, depth)?;
+                // A subscript of a geometric value selects one of its parts.
+                if let Datum::Compound(compound) = &*array {
+                    let part = || Figure::of(compound)?.part(index.as_i64()?.try_into().ok()?);
                     return Ok(Cow::Owned(part().unwrap_or_default()));
                 }
                 let Datum::Array(array) = &*array else {
@@ -41,6 +43,7 @@ impl<'a> Evaluation<'a> {
                 let Datum::Array(array) = &*array else {
                     return Ok(Cow::Owned(Datum::Null));
                 };
+                // An omitted bound is replaced by one beyond the end of every array.
                 let bound = |expr: &'a Option<Box<Expr>>, otherwise: i64| match expr {
                     None => Ok(Cow::Owned(Datum::Int8(otherwise))),
                     Some(expr) => self.value(expr, depth),
@@ -51,7 +54,8 @@ impl<'a> Evaluation<'a> {
             }
             Expr::Row { ty, items, .. } => {
                 self.step(items.len());
-                let (mut values, mut bytes) = (Vec::with_capacity(items.len()), 0);
+                let mut values = Vec::with_capacity(items.len());
+                let mut bytes = 0;
                 for item in items {
                     let value = self.value(item, depth)?.into_owned();
                     bytes += value.size_bytes();

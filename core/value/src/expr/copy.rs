@@ -32,7 +32,8 @@ impl Clone for Expr {
             Self::Coalesce(args) => Self::Coalesce(args.clone()),
             Self::NullIf(left, right) => Self::NullIf(left.clone(), right.clone()),
             Self::Cast { expr, from, to, explicit } => {
-                let (from, to) = (from.clone(), to.clone());
+                let from = from.clone();
+                let to = to.clone();
                 Self::Cast { expr: expr.clone(), from, to, explicit: *explicit }
             }
             Self::Case { operand, branches, otherwise } => Self::Case {
@@ -100,7 +101,8 @@ impl Expr {
                 Self::AnyAll { op: *op, left: left.clone(), array: array.clone(), all: *all }
             }
             Self::Quantified { test, left, array, all } => {
-                let (test, left) = (test.clone(), left.clone());
+                let test = test.clone();
+                let left = left.clone();
                 Self::Quantified { test, left, array: array.clone(), all: *all }
             }
             _ => self.clone(), // the caller passes only the kinds above

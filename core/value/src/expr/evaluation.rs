@@ -108,7 +108,9 @@ pub(super) struct Evaluation<'a> {
 
 impl<'a> Evaluation<'a> {
     pub(super) fn attempt(row: &'a [Datum], context: &'a EvalContext<'a>, began: u64) -> Self {
-        let (end, steps, held_bytes) = (began + work::SLICE_UNITS, Cell::new(0), Cell::new(0));
+        let end = began + work::SLICE_UNITS;
+        let steps = Cell::new(0);
+        let held_bytes = Cell::new(0);
         Self {
             row,
             context,

@@ -51,7 +51,8 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
         Expr::Const(value, _) => value.size_bytes(),
         _ => 0, // excluded above
     };
-    let (given, began) = (expr.each_child().map(size).sum::<usize>(), work::total());
+    let given = expr.each_child().map(size).sum::<usize>();
+    let began = work::total();
     let result = eval(expr, &[], context);
     let least = match (&result, &*expr) {
         (Err(_), _) => FAILED_UNITS,
@@ -183,17 +184,17 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (DataType::Range(_), DataType::Range(_)) => return true,
         // The number of an object does not depend on its name.
-        (own, DataType::Oid | DataType::Int4 | DataType::Int8)
-        | (DataType::Oid | DataType::Int4 | DataType::Int8, own)
-            if own.names_objects() =>
+        (alias_type, DataType::Oid | DataType::Int4 | DataType::Int8)
+        | (DataType::Oid | DataType::Int4 | DataType::Int8, alias_type)
+            if alias_type.names_objects() =>
         {
             return true;
         }
         (DataType::Range(_), _) => return false,
-        (_, DataType::Range(own)) => {
+        (_, DataType::Range(range_type)) => {
             return *from == DataType::Unknown
-                && own.bound != DataType::Interval
-                && is_immutable_cast(from, &own.bound);
+                && range_type.bound != DataType::Interval
+                && is_immutable_cast(from, &range_type.bound);
         }
         _ => {}
     }

@@ -12,7 +12,8 @@ use shardforge_base::budget;
 impl Expr {
     /// Returns a form in which explicit and implicit casts are equal, and `x = true` is `x`.
     pub fn normalized(&self) -> Self {
-        let (mut copy, zone) = (self.clone(), Zone::default());
+        let mut copy = self.clone();
+        let zone = Zone::default();
         let context = EvalContext::new(&zone);
         copy.read_literals(&context);
         let mut copy = const_fold(copy, &context);
@@ -24,7 +25,9 @@ impl Expr {
     fn read_literals(&mut self, context: &EvalContext<'_>) {
         if let Self::Cast { from: DataType::Unknown, to, .. } = &*self
             && (to.category() == b'D'
-                || to.element().is_some_and(|own| own.is_string() || own.category() == b'N'))
+                || to
+                    .element()
+                    .is_some_and(|element| element.is_string() || element.category() == b'N'))
             && self.is_indexable()
             && let Ok(value) = eval(self, &[], context)
         {
@@ -69,19 +72,21 @@ impl Expr {
 
     /// Decides [`Self::implies`] for two comparisons of one operand with constants.
     fn implies_by_values(&self, other: &Self) -> Option<bool> {
-        let ((operand, op, values), (same, wanted, limits)) =
-            (self.with_constants()?, other.with_constants()?);
+        let (operand, op, values) = self.with_constants()?;
+        let (same, wanted, limits) = other.with_constants()?;
         budget::search(values.len() * limits.len());
-        let has = |all: &[&Datum], value: &Datum| all.iter().any(|own| own.compare(value).is_eq());
+        let has = |all: &[&Datum], value: &Datum| {
+            all.iter().any(|candidate| candidate.compare(value).is_eq())
+        };
         if operand != same {
             return None;
         }
         let test = match op {
             CompareOp::Eq if wanted == CompareOp::Ne => {
-                return Some(!values.iter().any(|own| has(&limits, own)));
+                return Some(!values.iter().any(|value| has(&limits, value)));
             }
             CompareOp::Ne if wanted == op => {
-                return Some(limits.iter().all(|own| has(&values, own)));
+                return Some(limits.iter().all(|limit| has(&values, limit)));
             }
             CompareOp::Eq => wanted,
             CompareOp::Ne => return None,
@@ -106,12 +111,12 @@ impl Expr {
             }
             Self::AnyAll { op: op @ CompareOp::Eq, left, array, all: false }
             | Self::AnyAll { op: op @ CompareOp::Ne, left, array, all: true } => {
-                let Datum::Array(own) = array.value()? else { return None };
-                (left, *op, own.items.iter().collect())
+                let Datum::Array(constants) = array.value()? else { return None };
+                (left, *op, constants.items.iter().collect())
             }
             _ => return None,
         };
-        let is_plain = |own: &&Datum| !matches!(own, Datum::Null | Datum::Record(_));
+        let is_plain = |constant: &&Datum| !matches!(constant, Datum::Null | Datum::Record(_));
         (!values.is_empty() && values.iter().all(is_plain)).then(|| (operand.uncast(), op, values))
     }
 

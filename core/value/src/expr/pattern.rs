@@ -69,7 +69,10 @@ enum Part<'a> {
 
 /// Returns the first part of a pattern, and the pattern after the `%` that follows it.
 fn next_part(pattern: &str, escape: Option<char>) -> (Part<'_>, Option<&str>) {
-    let (mut len, mut is_wild, mut is_escaped) = (pattern.len(), false, false);
+    // Find the first `%` that is not escaped, and whether the part has `_` or escapes.
+    let mut len = pattern.len();
+    let mut is_wild = false;
+    let mut is_escaped = false;
     let mut chars = pattern.char_indices();
     while let Some((at, c)) = chars.next() {
         if Some(c) == escape {
@@ -82,10 +85,13 @@ fn next_part(pattern: &str, escape: Option<char>) -> (Part<'_>, Option<&str>) {
             is_wild = true;
         }
     }
-    let (part, behind) = (&pattern[..len], pattern.get(len + 1..));
+    let part = &pattern[..len];
+    let behind = pattern.get(len + 1..);
     if !is_wild && !is_escaped {
         return (Part::Text(part.into()), behind);
     }
+
+    // Remove the escapes. `None` stands for `_`, which matches any character.
     let mut chars = part.chars();
     let one = || {
         chars.next().map(|c| match c {

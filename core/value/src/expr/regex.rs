@@ -173,17 +173,21 @@ impl Expression {
             let message = "regular expression is too long";
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let own = translate(pattern, case_insensitive)?;
+
+        // Translate the pattern, and compile each lookaround as a program of its own.
+        let translation = translate(pattern, case_insensitive)?;
         let mut lookarounds = Vec::new();
-        for body in own.lookarounds {
-            let (body, _) = program_of(body, own.is_folded, units)?;
+        for body in translation.lookarounds {
+            let (body, _) = program_of(body, translation.is_folded, units)?;
             *units += (body.nfa.memory_usage() / PROGRAM_BYTES_PER_UNIT) as u64;
             lookarounds.push(body);
             if PROGRAM_BYTES_MAX < lookarounds.iter().map(|body| body.nfa.memory_usage()).sum() {
                 return Err(too_complex());
             }
         }
-        let (main, tree) = program_of(own.main, own.is_folded, units)?;
+
+        // Compile the main program in both directions. The reversed one finds the start of a match.
+        let (main, tree) = program_of(translation.main, translation.is_folded, units)?;
         let program = main.nfa.clone();
         let reversed = nfa_of(
             &tree,
@@ -193,6 +197,8 @@ impl Expression {
         if GROUPS_BYTES_MAX < program.states().len() * slots * size_of::<usize>() {
             return Err(too_complex());
         }
+
+        // Build the lazy DFAs with limited memory, and a one-pass DFA for the groups if the pattern allows it.
         let threads = positions(&tree).max(1);
         let config = dfa::Config::new()
             .cache_capacity(STATES_BYTES_MAX)
@@ -217,10 +223,10 @@ impl Expression {
             threads,
             forward: Automaton::new(program.clone(), config)?,
             backward: Automaton::new(reversed, all.clone())?,
-            extent: own.has_choices.then(|| Automaton::new(program, all)).transpose()?,
+            extent: translation.has_choices.then(|| Automaton::new(program, all)).transpose()?,
             is_regular: main.roles.iter().all(|role| *role == GroupRole::Capture),
-            is_folded: own.is_folded,
-            goal: if own.is_shortest { Goal::Shortest } else { Goal::Longest },
+            is_folded: translation.is_folded,
+            goal: if translation.is_shortest { Goal::Shortest } else { Goal::Longest },
             program: main,
             lookarounds,
             groups,
@@ -341,7 +347,8 @@ impl Search<'_> {
     ///
     /// 54001 if the search would take too long.
     pub fn find(&mut self, text: &str, from: usize) -> Result<Option<Range<usize>>, SqlError> {
-        let (mut start, goal) = (from, self.expression.goal);
+        let mut start = from;
+        let goal = self.expression.goal;
         if self.expression.is_regular {
             let first = self.first(text, from)?;
             let (Some(found), Some(extent)) = (&first, &mut self.expression.extent) else {
@@ -364,9 +371,9 @@ impl Search<'_> {
 
     fn backtrack(&self, text: &str, from: usize, goal: Goal) -> Result<Option<Slots>, SqlError> {
         let Expression { program, lookarounds, is_folded, .. } = &*self.expression;
-        let own =
+        let backtracker =
             Backtracker { text, lookarounds, is_folded: *is_folded, allowance: self.allowance };
-        own.search(program, &mut (from..=text.len()), goal)
+        backtracker.search(program, &mut (from..=text.len()), goal)
     }
 
     /// Returns the leftmost match. Its end is the first one in the order of the pattern.

@@ -60,14 +60,18 @@ impl Backtracker<'_> {
         starts: &mut dyn Iterator<Item = usize>,
         goal: Goal,
     ) -> Result<Option<Slots>, SqlError> {
-        let (bytes, mut slots) = (self.text.as_bytes(), vec![None; 2 + 2 * program.roles.len()]);
-        let (mut tasks, mut tried, mut steps) =
-            (Vec::new(), BTreeSet::new(), STEPS_PER_UNIT + slots.len());
+        let bytes = self.text.as_bytes();
+        let mut slots = vec![None; 2 + 2 * program.roles.len()];
+        let mut tasks = Vec::new();
+        let mut tried = BTreeSet::new();
+        let mut steps = STEPS_PER_UNIT + slots.len();
         let mut end_max = if let Goal::EndsAt(end) = goal { end } else { bytes.len() };
         let mut starts = starts
             .filter(|at| self.text.is_char_boundary(*at))
             .map(|at| Task::Visit(program.nfa.start_anchored(), at));
         let mut best: Option<Slots> = None;
+
+        // Search depth first with an explicit stack. The next start is tried only while there is no match.
         while let Some(task) = tasks.pop().or_else(|| starts.next().filter(|_| best.is_none())) {
             self.allowance.spend((steps / STEPS_PER_UNIT) as u64)?;
             steps = steps % STEPS_PER_UNIT + 1;
@@ -79,6 +83,7 @@ impl Backtracker<'_> {
                     continue;
                 }
             };
+            // Try a branch only once for the same position and the same referenced groups.
             let mut branch = |targets: &[StateID]| {
                 steps += STEPS_PER_UNIT * (targets.len() + slots.len() / 8) / 2;
                 if tried.insert((state, at, referenced(&program.roles, &slots))) {
@@ -95,6 +100,7 @@ impl Backtracker<'_> {
                 }
                 State::Union { alternates } => branch(alternates),
                 State::BinaryUnion { alt1, alt2 } => branch(&[*alt1, *alt2]),
+                // Record the position in the slot. The old value is restored when the search backtracks.
                 State::Capture { next, slot, .. } => {
                     let slot = slot.as_usize();
                     steps += STEPS_PER_UNIT / 2;
@@ -103,6 +109,7 @@ impl Backtracker<'_> {
                     let role = opened.map_or(GroupRole::Capture, |slot| program.roles[slot / 2]);
                     self.enter(role, at, &slots)?.map(|len| (*next, len))
                 }
+                // Keep the best match so far, or return at once if no other match can be better.
                 State::Match { .. } => {
                     let end = best.as_ref().and_then(|best| best[1]);
                     match goal {
@@ -137,8 +144,9 @@ impl Backtracker<'_> {
                     return Ok(None);
                 };
                 self.allowance.spend((wanted.len() / STEPS_PER_UNIT) as u64)?;
-                let is_same = |own: &&str| {
-                    *own == wanted || self.is_folded && own.to_lowercase() == wanted.to_lowercase()
+                let is_same = |candidate: &&str| {
+                    *candidate == wanted
+                        || self.is_folded && candidate.to_lowercase() == wanted.to_lowercase()
                 };
                 self.text.get(at..at + wanted.len()).filter(is_same).map(str::len)
             }

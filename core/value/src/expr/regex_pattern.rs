@@ -80,20 +80,24 @@ fn literal(c: char) -> String {
 }
 
 pub(super) fn translate(pattern: &str, is_folded: bool) -> Result<Translation, SqlError> {
-    let mut own = Translator { rest: pattern, ..Translator::default() };
-    own.out.is_folded = is_folded;
+    let mut translator = Translator { rest: pattern, ..Translator::default() };
+    translator.out.is_folded = is_folded;
     let converted;
-    let syntax = own.options()?;
+    let syntax = translator.options()?;
     if syntax == Some('q') {
-        own.out.main.text = own.rest.chars().map(literal).collect();
+        translator.out.main.text = translator.rest.chars().map(literal).collect();
     } else {
         if let Some(letter) = syntax {
-            converted = super::regex_posix::advanced(own.rest, letter == 'b', own.is_expanded)?;
-            own.rest = &converted;
+            converted = super::regex_posix::advanced(
+                translator.rest,
+                letter == 'b',
+                translator.is_expanded,
+            )?;
+            translator.rest = &converted;
         }
-        own.out.is_shortest = own.branches(0)? == Some(true);
+        translator.out.is_shortest = translator.branches(0)? == Some(true);
     }
-    Ok(own.out)
+    Ok(translator.out)
 }
 
 impl Translator<'_> {
@@ -198,8 +202,9 @@ impl Translator<'_> {
         let was_inside = std::mem::replace(&mut self.is_in_lookaround, true);
         self.branches(depth + 1)?;
         self.is_in_lookaround = was_inside;
-        let (body, is_behind, is_negated) =
-            (self.out.lookarounds.len(), kind.contains('<'), kind.contains('!'));
+        let body = self.out.lookarounds.len();
+        let is_behind = kind.contains('<');
+        let is_negated = kind.contains('!');
         self.out.lookarounds.push(std::mem::replace(&mut self.out.main, outer));
         self.out.main.roles.push(GroupRole::Around { body, is_behind, is_negated });
         self.put("()");
@@ -212,10 +217,10 @@ impl Translator<'_> {
 
     fn quantified(&mut self, depth: usize) -> Preference {
         let start = self.out.main.text.len();
-        let own = self.atom(depth)?;
+        let atom_preference = self.atom(depth)?;
         self.skip_comments();
         if !self.at_quantifier() {
-            return Ok(own);
+            return Ok(atom_preference);
         }
         let counts = match self.take() {
             Some('*') => "0,",
@@ -229,7 +234,8 @@ impl Translator<'_> {
             }
         };
         let is_lazy = self.eat("?");
-        let (text, end) = (&mut self.out.main.text, if is_lazy { "}?" } else { "}" });
+        let text = &mut self.out.main.text;
+        let end = if is_lazy { "}?" } else { "}" };
         self.out.has_choices |= is_lazy || text.ends_with(')');
         if counts == "1,1" {
             // Its only effect is to replace the preference of the atom.
@@ -238,7 +244,7 @@ impl Translator<'_> {
         } else {
             text.extend(["{", counts, end]);
         }
-        Ok(if counts.contains(',') { Some(is_lazy) } else { own })
+        Ok(if counts.contains(',') { Some(is_lazy) } else { atom_preference })
     }
 
     fn atom(&mut self, depth: usize) -> Preference {
@@ -252,7 +258,8 @@ impl Translator<'_> {
             }
             '(' => {
                 self.out.main.roles.push(GroupRole::Capture);
-                let (at, number) = (self.captures.len(), self.out.main.roles.len());
+                let at = self.captures.len();
+                let number = self.out.main.roles.len();
                 self.captures.push(0);
                 self.put("(");
                 let preference = self.branches(depth + 1);

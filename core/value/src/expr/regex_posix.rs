@@ -14,9 +14,12 @@ pub(super) fn advanced(
     is_expanded: bool,
 ) -> Result<String, SqlError> {
     let skipped = |text| if is_expanded { without_space(text) } else { text };
-    let (mut rest, mut out, mut last, mut depth) =
-        (skipped(pattern), String::new(), String::from("("), 0_usize);
+    let mut rest = skipped(pattern);
+    let mut out = String::new();
+    let mut last = String::from("(");
+    let mut depth = 0_usize;
     while !rest.is_empty() {
+        // Read one character, with its backslash if it has one.
         let is_escaped = rest.starts_with('\\');
         let mut chars = rest[usize::from(is_escaped)..].chars();
         let c = chars.next().ok_or_else(|| invalid(BAD_ESCAPE))?;
@@ -24,6 +27,7 @@ pub(super) fn advanced(
         // In a basic expression, the signs of groups and bounds need a backslash.
         let is_special = is_escaped == (is_basic && "(){<>123456789".contains(c));
         let plain = || format!(r"\U{:08x}", u32::from(c));
+        // Translate it. A literal character becomes a Unicode escape, which has no special meaning.
         last = match (c, is_basic) {
             _ if !is_special => plain(),
             ('[', _) => brackets(&mut rest),
@@ -40,7 +44,7 @@ pub(super) fn advanced(
                 (counts, rest) = rest
                     .split_once(if is_basic { r"\}" } else { "}" })
                     .ok_or_else(|| invalid("braces {} not balanced"))?;
-                if !counts.bytes().all(|own| own.is_ascii_digit() || own == b',') {
+                if !counts.bytes().all(|byte| byte.is_ascii_digit() || byte == b',') {
                     return Err(invalid("invalid repetition count(s)"));
                 }
                 format!("{{0{counts}}}")
@@ -50,6 +54,7 @@ pub(super) fn advanced(
             ('<', true) => r"\m".into(),
             ('>', true) => r"\M".into(),
             ('1'..='9', true) => format!(r"\{c}"),
+            // In a basic expression, `*` is literal at the start, `^` is special only there, and `$` only at the end.
             ('*', true) if last == "(" || last == "^" => plain(),
             ('^', true) if last != "(" => plain(),
             ('$', true) if !skipped(rest).is_empty() && !skipped(rest).starts_with(r"\)") => {
@@ -73,8 +78,10 @@ fn without_space(mut text: &str) -> &str {
 
 /// Converts a bracket expression after its first character. A backslash in it is an ordinary member.
 fn brackets(rest: &mut &str) -> String {
-    let (text, first) = (*rest, usize::from(rest.starts_with('^')));
-    let (mut at, mut out) = (0, String::from("["));
+    let text = *rest;
+    let first = usize::from(rest.starts_with('^'));
+    let mut at = 0;
+    let mut out = String::from("[");
     while let Some(c) = text[at..].chars().next() {
         let end = match text.as_bytes()[at..] {
             [b'[', mark @ (b':' | b'.' | b'='), ..] => text[at + 2..]

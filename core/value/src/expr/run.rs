@@ -36,7 +36,7 @@ fn missing(what: &str, index: usize) -> Stop {
 #[inline(never)]
 fn given_value<'a>(given: &Cell<Operands<'a>>, operand: &Expr) -> Value<'a> {
     let (operands, values) = given.get();
-    let at = operands.iter().position(|own| std::ptr::eq(*own, operand));
+    let at = operands.iter().position(|candidate| std::ptr::eq(*candidate, operand));
     let at = at.ok_or_else(|| missing("operand", operands.len()))?;
     given.set((&operands[at + 1..], &values[at + 1..]));
     Ok(Cow::Borrowed(&values[at]))
@@ -120,7 +120,8 @@ impl<'a> Evaluation<'a> {
 
     #[inline(never)]
     fn with_locals(&self, values: &'a [Expr], body: &'a Expr, depth: usize) -> Value<'a> {
-        let (depth, held_before) = (self.deeper(depth)?, self.held_bytes.get());
+        let depth = self.deeper(depth)?;
+        let held_before = self.held_bytes.get();
         let mut locals = Vec::with_capacity(values.len());
         for value in values {
             let value = self.value(value, depth)?.into_owned();
@@ -215,7 +216,8 @@ impl<'a> Evaluation<'a> {
     fn compare(&self, op: CompareOp, left: &'a Expr, right: &'a Expr, depth: usize) -> Truth {
         let depth = self.deeper(depth)?;
         self.step(1);
-        let (left, right) = (self.value(left, depth)?, self.value(right, depth)?);
+        let left = self.value(left, depth)?;
+        let right = self.value(right, depth)?;
         Ok(compare(op, &left, &right))
     }
 
@@ -250,7 +252,8 @@ impl<'a> Evaluation<'a> {
         depth: usize,
     ) -> Truth {
         let depth = self.deeper(depth)?;
-        let (left, array) = (self.value(left, depth)?, self.value(array, depth)?);
+        let left = self.value(left, depth)?;
+        let array = self.value(array, depth)?;
         if let Datum::Array(array) = &*array {
             self.step(array.items.len());
         }
@@ -329,7 +332,8 @@ impl<'a> Evaluation<'a> {
             | Expr::Regex { expr, pattern, negated, .. } => (expr, pattern, *negated),
             _ => return Ok(None), // the caller passes only these two kinds
         };
-        let (string, pattern) = (self.value(string, depth)?, self.value(pattern, depth)?);
+        let string = self.value(string, depth)?;
+        let pattern = self.value(pattern, depth)?;
         let Some(pattern) = pattern.as_str() else { return Ok(None) };
         let string = match (&*string, expr) {
             (Datum::Char(text, _), Expr::Like { escape: None, .. }) if ignores_padding(pattern) => {
@@ -348,7 +352,8 @@ impl<'a> Evaluation<'a> {
                     },
                 };
                 if *case_insensitive {
-                    let (string, pattern) = (string.to_lowercase(), pattern.to_lowercase());
+                    let string = string.to_lowercase();
+                    let pattern = pattern.to_lowercase();
                     pattern::like_matches(&string, &pattern, escape)?
                 } else {
                     pattern::like_matches(string, pattern, escape)?
@@ -372,6 +377,7 @@ impl<'a> Evaluation<'a> {
                     Some(operand) => Some(self.value(operand, depth)?),
                     None => None,
                 };
+                // Only the first branch that matches is evaluated.
                 for (when, then) in branches {
                     self.step(1);
                     let taken = match &operand {
@@ -400,11 +406,13 @@ impl<'a> Evaluation<'a> {
                 Ok(Cow::Owned(Datum::Null))
             }
             Expr::NullIf(left, right) => {
-                let (left, right) = (self.value(left, depth)?, self.value(right, depth)?);
+                let left = self.value(left, depth)?;
+                let right = self.value(right, depth)?;
                 let equal = compare(CompareOp::Eq, &left, &right) == Some(true);
                 Ok(if equal { Cow::Owned(Datum::Null) } else { left })
             }
             Expr::MinMax { greatest, args } => {
+                // GREATEST and LEAST ignore nulls.
                 let mut best: Option<Cow<'a, Datum>> = None;
                 for arg in args {
                     self.step(1);

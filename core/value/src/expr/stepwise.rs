@@ -64,7 +64,8 @@ struct OpenNode<'a> {
 impl<'a> Stepwise<'a> {
     /// Creates an evaluation that has not begun.
     pub fn new(exprs: Vec<&'a Expr>, row: &'a [Datum]) -> Self {
-        let (values, roots) = (Vec::with_capacity(exprs.len()), exprs.into_iter());
+        let values = Vec::with_capacity(exprs.len());
+        let roots = exprs.into_iter();
         let (open, completed) = Default::default();
         Self { roots, row, open, completed, values, held_bytes: 0, tries_whole: false }
     }
@@ -112,7 +113,8 @@ impl<'a> Stepwise<'a> {
     /// the left operand, that element, the array, and the result so far.
     fn next_test(&mut self) -> Option<&'a Expr> {
         let node = self.open.last_mut()?;
-        let (expr, start) = (node.expr, node.start);
+        let expr = node.expr;
+        let start = node.start;
         let Expr::Quantified { test, all, .. } = expr else { return None };
         let last = self.values.pop()?;
         self.completed.resize(start + 4, expr);
@@ -156,7 +158,8 @@ impl<'a> Stepwise<'a> {
         }
         let function =
             if let Expr::Call { function, .. } = expr { functions::by_id(*function) } else { None };
-        let (start, held_before) = (self.values.len(), self.held_bytes);
+        let start = self.values.len();
+        let held_before = self.held_bytes;
         self.open.push(OpenNode { expr, function, next: 0, start, locals, held_before });
         Ok(())
     }
@@ -167,7 +170,8 @@ impl<'a> Stepwise<'a> {
         let Some(OpenNode { expr, function, start, held_before, .. }) = self.open.pop() else {
             return Ok(Some(EvalStep::Done(std::mem::take(&mut self.values))));
         };
-        let (operands, values) = (&self.completed[start..], &self.values[start..]);
+        let operands = &self.completed[start..];
+        let values = &self.values[start..];
         let effect = function.filter(|def| has_effect(def) && !is_skipped(def, values));
         self.tries_whole |= effect.is_some();
         self.held_bytes = held_before;

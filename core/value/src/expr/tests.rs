@@ -178,7 +178,8 @@ fn casts_agree_with_postgres() {
     let zone = Zone::parse("America/New_York").unwrap();
     let context = EvalContext::new(&zone);
     check_cases(include_str!("cases.tsv"), |fields| {
-        let (from, to) = (named_type(fields[0]), named_type(fields[1]));
+        let from = named_type(fields[0]);
+        let to = named_type(fields[1]);
         let input = cast(&Datum::text(fields[2]), &DataType::Unknown, &from, true, &context);
         let result = input.and_then(|datum| cast(&datum, &from, &to, true, &context));
         (3, shown(result, &to, &zone))

@@ -16,11 +16,12 @@ fn split_number(text: &str) -> Option<(&str, &str)> {
     let rest = text.strip_prefix(['+', '-']).unwrap_or(text).trim_start_matches(is_digit);
     let rest = rest.strip_prefix('.').unwrap_or(rest).trim_start_matches(is_digit);
     text[..text.len() - rest.len()].find(is_digit)?;
-    let exponent =
-        rest.strip_prefix(['e', 'E']).map(|own| own.strip_prefix(['+', '-']).unwrap_or(own));
+    let exponent = rest
+        .strip_prefix(['e', 'E'])
+        .map(|signed_digits| signed_digits.strip_prefix(['+', '-']).unwrap_or(signed_digits));
     let rest = exponent
-        .filter(|own| own.starts_with(is_digit))
-        .map_or(rest, |own| own.trim_start_matches(is_digit));
+        .filter(|digits| digits.starts_with(is_digit))
+        .map_or(rest, |digits| digits.trim_start_matches(is_digit));
     Some(text.split_at(text.len() - rest.len()))
 }
 
@@ -52,7 +53,8 @@ functions!(
             return shown(bytes, "bytes");
         }
         // The size in halves of the unit, so that it can be rounded.
-        let (mut halves, mut unit) = (bytes.div_trunc(&number(512))?, "kB");
+        let mut halves = bytes.div_trunc(&number(512))?;
+        let mut unit = "kB";
         for larger in ["MB", "GB", "TB", "PB"] {
             if halves.abs() < number(20 * 1024 - 1) {
                 break;
@@ -70,10 +72,12 @@ functions!(
             SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("invalid size: \"{size}\""))
         };
         let (number, unit) = split_number(size.trim()).ok_or_else(invalid)?;
-        let (number, unit) = (Numeric::parse(number)?, unit.trim());
+        let number = Numeric::parse(number)?;
+        let unit = unit.trim();
         let units = ["bytes", "kB", "MB", "GB", "TB", "PB"];
-        let Some(power) =
-            units.iter().position(|own| unit.is_empty() || own.eq_ignore_ascii_case(unit))
+        let Some(power) = units
+            .iter()
+            .position(|known_unit| unit.is_empty() || known_unit.eq_ignore_ascii_case(unit))
         else {
             let hint = r#"Valid units are "bytes", "kB", "MB", "GB", "TB", and "PB"."#;
             return Err(invalid().detail(format!("Invalid size unit: \"{unit}\".")).hint(hint));
@@ -106,7 +110,8 @@ functions!(
     #[sql(3165 pg_wal_lsn_diff(PG_LSN, PG_LSN) -> NUMERIC, Immutable)]
     #[sql(3237 pg_lsn_mi(PG_LSN, PG_LSN) -> NUMERIC as "-", Immutable)]
     fn distance(to: &Compound, from: &Compound) -> Outcome {
-        let (to, from) = (position::of(to), position::of(from));
+        let to = position::of(to);
+        let from = position::of(from);
         Ok(Datum::Numeric(Numeric::from(i128::from(to) - i128::from(from))))
     }
 );

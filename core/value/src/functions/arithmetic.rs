@@ -281,7 +281,8 @@ fn i8(value: Option<i64>) -> Outcome {
 }
 
 fn common_divisor(left: i64, right: i64) -> Option<i64> {
-    let (mut a, mut b) = (left.unsigned_abs(), right.unsigned_abs());
+    let mut a = left.unsigned_abs();
+    let mut b = right.unsigned_abs();
     while b != 0 {
         (a, b) = (b, a % b);
     }

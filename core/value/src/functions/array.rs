@@ -64,7 +64,9 @@ functions!(
         };
         let (outer, inner) =
             if left.shape().len() < right.shape().len() { (right, left) } else { (left, right) };
-        let (smaller, mut shape, lows) = (inner.shape(), outer.shape(), outer.lower_bounds());
+        let smaller = inner.shape();
+        let mut shape = outer.shape();
+        let lows = outer.lower_bounds();
         let inner_lows = inner.lower_bounds();
         match smaller.split_first() {
             None => {}
@@ -232,7 +234,7 @@ functions!(
     #[sql(6172 trim_array(ANYARRAY, INT4) -> ANYARRAY, Immutable)]
     fn trim(array: &Array, count: i64) -> Outcome {
         let len = array.length(1).unwrap_or(0);
-        let low = array.ends().first().map_or(1, |own| own[0]);
+        let low = array.ends().first().map_or(1, |bounds| bounds[0]);
         match usize::try_from(count).ok().and_then(|count| len.checked_sub(count)) {
             Some(kept) => Ok(array
                 .slice(&[Datum::Int8(low)], &[Datum::Int8(low + kept as i64 - 1)])
@@ -334,7 +336,9 @@ fn dimension_list(list: &Datum) -> Result<Vec<i32>, SqlError> {
     }
     list.items
         .iter()
-        .map(|own| own.as_i64().map(|own| own as i32).ok_or_else(|| null("dimension values")))
+        .map(|element| {
+            element.as_i64().map(|number| number as i32).ok_or_else(|| null("dimension values"))
+        })
         .collect()
 }
 

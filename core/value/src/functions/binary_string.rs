@@ -15,7 +15,7 @@ const ENCODED_BYTES_PER_UNIT: usize = 64;
 functions!(
     #[sql(9274 relabel(ANY, OID, OID) -> ANY, Immutable, internal)]
     fn relabel(value: &Datum, from: u32, to: u32) -> Outcome {
-        let [from, to] = [from, to].map(|own| crate::types::DataType::from_oid(own, -1));
+        let [from, to] = [from, to].map(|type_oid| crate::types::DataType::from_oid(type_oid, -1));
         let (Some(from), Some(to)) = (from, to) else { return Ok(Datum::Null) };
         let mut bytes = Vec::new();
         value.render_binary(&from, &mut bytes)?;
@@ -158,8 +158,8 @@ functions!(
     #[sql(2005 bytealike(BYTEA, BYTEA) -> BOOL as "~~", Immutable)]
     #[sql(2006 byteanlike(BYTEA, BYTEA) -> BOOL as "!~~", Immutable)]
     fn like(bytes: &[u8], pattern: &[u8], function: &FunctionDef) -> Outcome {
-        let [string, pattern] =
-            [bytes, pattern].map(|own| String::from_iter(own.iter().copied().map(char::from)));
+        let [string, pattern] = [bytes, pattern]
+            .map(|operand| String::from_iter(operand.iter().copied().map(char::from)));
         let found = crate::expr::like_matches(&string, &pattern, Some('\\'))?;
         Ok(Datum::Bool(found == (function.name == "bytealike")))
     }
@@ -214,7 +214,9 @@ fn base64_value(c: char) -> Option<u32> {
 pub(super) fn decode_base64(string: &str) -> Result<Vec<u8>, SqlError> {
     let fail = |message: String| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
     let mut out = Vec::with_capacity(string.len() * 3 / 4);
-    let (mut bits, mut count, mut padding) = (0u32, 0, 0);
+    let mut bits = 0u32;
+    let mut count = 0;
+    let mut padding = 0;
     for c in string.chars().filter(|c| !matches!(c, ' ' | '\n' | '\r' | '\t')) {
         let value = if c == '=' && 2 <= count {
             padding += 1;

@@ -31,14 +31,16 @@ functions!(
 
     #[sql(1679 bitcat(VARBIT, VARBIT) -> VARBIT as "||", Immutable)]
     fn bitcat(left: &Compound, right: &Compound) -> Outcome {
-        let (a, b) = (left.text(), right.text());
+        let a = left.text();
+        let b = right.text();
         check_size(a.len() + b.len())?;
         bits(oid::VARBIT, a.bytes().chain(b.bytes()))
     }
 
     #[sql(1677 bitshiftleft(BIT, INT4) -> BIT as "<<", Immutable)]
     fn shift_left(value: &Compound, count: i64) -> Outcome {
-        let (all, by) = (value.text().as_bytes(), count as isize);
+        let all = value.text().as_bytes();
+        let by = count as isize;
         bits(
             oid::BIT,
             (0..all.len()).map(|at| all.get(at.wrapping_add_signed(by)).copied().unwrap_or(0)),
@@ -83,7 +85,7 @@ functions!(
     fn overlay(value: &Compound, new: &Compound, start: i64, count: Option<i64>) -> Outcome {
         let end = start + count.unwrap_or(new.text().len() as i64);
         let parts = [part(value, 1, Some(start - 1))?, new.text(), part(value, end, None)?];
-        check_size(parts.iter().map(|own| own.len()).sum())?;
+        check_size(parts.iter().map(|piece| piece.len()).sum())?;
         bits(oid::BIT, parts.into_iter().flat_map(str::bytes))
     }
 
@@ -105,7 +107,11 @@ functions!(
         }
         bits(
             oid::BIT,
-            value.text().bytes().zip(0..).map(|(old, own)| if at == own { new as u8 } else { old }),
+            value
+                .text()
+                .bytes()
+                .zip(0..)
+                .map(|(old, position)| if at == position { new as u8 } else { old }),
         )
     }
 );
@@ -116,7 +122,8 @@ fn bits(ty: u32, bits: impl Iterator<Item = u8>) -> Outcome {
 }
 
 fn bitwise(a: &Compound, b: &Compound, name: &str, combine: fn((u8, u8)) -> u8) -> Outcome {
-    let (a, b) = (a.text(), b.text());
+    let a = a.text();
+    let b = b.text();
     if a.len() != b.len() {
         return Err(SqlError::new(
             SqlState::new("22026"),

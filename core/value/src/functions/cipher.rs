@@ -38,6 +38,8 @@ pub fn cipher_convert(function: &str, args: &[Datum]) -> Outcome {
     let method: &str = args[args.len() - 1].get()?;
     let method = method.to_ascii_lowercase();
     let wrong = |reason: &str| Err(invalid(&format!("Cannot use \"{method}\": {reason}")));
+
+    // Parse the method. The defaults are the mode CBC and PKCS padding.
     let (name, options) = method.split_once('/').unwrap_or((&method, ""));
     let (algorithm, mode) = name.split_once('-').unwrap_or((name, "cbc"));
     let encrypts = function.starts_with("en");
@@ -51,11 +53,15 @@ pub fn cipher_convert(function: &str, args: &[Datum]) -> Outcome {
             None => return wrong("Badly formatted type"),
         }
     }
+
+    // Charge the work before it is done.
     check_size(data.len())?;
     let bytes = data.len() as u64;
     let units =
         if algorithm.contains("des") { bytes * DES_UNITS_PER_BYTE } else { bytes / BYTES_PER_UNIT };
     work::charge(KEY_UNITS + units);
+
+    // Run the cipher. The key is padded or cut to a length that the algorithm accepts.
     let result = match (algorithm, mode, key.len()) {
         ("aes" | "rijndael", "cbc" | "ecb", ..=16) => job.run::<Aes128>(&resized(key, 16)),
         ("aes" | "rijndael", "cbc" | "ecb", 17..=24) => job.run::<Aes192>(&resized(key, 24)),
@@ -96,8 +102,11 @@ struct Conversion<'a> {
 impl Conversion<'_> {
     /// Returns the converted data, or `None` if its length or padding is wrong.
     fn run<C: BlockEncrypt + BlockDecrypt + KeyInit>(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let (cipher, size, mut data) =
-            (C::new_from_slice(key).ok()?, C::block_size(), self.data.to_vec());
+        let cipher = C::new_from_slice(key).ok()?;
+        let size = C::block_size();
+        let mut data = self.data.to_vec();
+
+        // Add PKCS padding, whose bytes each contain its length.
         if self.encrypts && self.is_padded {
             let count = size - data.len() % size;
             data.resize(data.len() + count, count as u8);
@@ -105,6 +114,8 @@ impl Conversion<'_> {
         if !data.len().is_multiple_of(size) {
             return None;
         }
+
+        // CBC combines each plain block with the previous encrypted block. In ECB that mask stays zero.
         let mut previous = resized(if self.is_chained { self.initial } else { &[] }, size);
         for (at, block) in data.chunks_mut(size).enumerate() {
             if !self.encrypts {
@@ -122,6 +133,8 @@ impl Conversion<'_> {
                 });
             }
         }
+
+        // Check and remove the padding.
         if !self.encrypts && self.is_padded {
             let count = data
                 .last()

@@ -42,8 +42,10 @@ functions!(
     #[sql(14023 translate(CITEXT, CITEXT, TEXT) -> TEXT, Immutable)]
     fn with_string(function: &FunctionDef, given: &[Datum], context: &EvalContext<'_>) -> Outcome {
         let args = as_texts(given);
-        let (string, part) = (args[0].clone(), args[1].get::<&str>()?);
-        let (lower, upper) = (Datum::text(&part.to_lowercase()), Datum::text(&part.to_uppercase()));
+        let string = args[0].clone();
+        let part = args[1].get::<&str>()?;
+        let lower = Datum::text(&part.to_lowercase());
+        let upper = Datum::text(&part.to_uppercase());
         let plain = |args: &[Datum]| call(for_text(function, args), args, context);
         let escaped = part
             .chars()
@@ -101,7 +103,9 @@ fn as_texts(given: &[Datum]) -> Vec<Datum> {
     given
         .iter()
         .map(|value| {
-            value.get::<&Compound>().map_or_else(|_| value.clone(), |own| Datum::text(own.text()))
+            value
+                .get::<&Compound>()
+                .map_or_else(|_| value.clone(), |citext| Datum::text(citext.text()))
         })
         .collect()
 }
@@ -112,13 +116,14 @@ fn for_text(function: &FunctionDef, args: &[Datum]) -> &'static FunctionDef {
         || args.iter().map(|value| if value.as_str().is_some() { oid::TEXT } else { oid::INT4 });
     candidates(function.name)
         .iter()
-        .find(|own| own.args.iter().copied().eq(types()))
+        .find(|candidate| candidate.args.iter().copied().eq(types()))
         .expect("the function for text is declared")
 }
 
 /// Returns the arguments with the flag `i` before the given flags, which can override it.
 fn with_flags(function: &FunctionDef, given: &[Datum]) -> Result<Vec<Datum>, SqlError> {
-    let (mut args, at) = (as_texts(given), if function.name == "regexp_replace" { 3 } else { 2 });
+    let mut args = as_texts(given);
+    let at = if function.name == "regexp_replace" { 3 } else { 2 };
     args.resize(at + 1, Datum::text(""));
     args[at] = Datum::text(&format!("i{}", args[at].get::<&str>()?));
     Ok(args)

@@ -59,14 +59,16 @@ fn image_order(left: &Record, right: &Record) -> Result<Ordering, SqlError> {
     let mismatch = |message: String| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
     for (at, (one, other)) in left.ty.types().zip(right.ty.types()).enumerate() {
         if one.oid() != other.oid() {
-            let (one, other, number) = (one.base_name(), other.base_name(), at + 1);
+            let one = one.base_name();
+            let other = other.base_name();
+            let number = at + 1;
             return mismatch(format!(
                 "cannot compare dissimilar column types {one} and {other} at record column {number}"
             ));
         }
         let [first, second] = [(left, one), (right, other)].map(|(record, ty)| {
-            let (value, mut bytes) =
-                (record.values.get(at).filter(|own| !own.is_null()), Vec::new());
+            let value = record.values.get(at).filter(|field| !field.is_null());
+            let mut bytes = Vec::new();
             value.iter().try_for_each(|field| field.render_binary(ty, &mut bytes))?;
             work::charge_bytes(bytes.len());
             Ok::<_, SqlError>((value.is_none(), bytes))

@@ -324,10 +324,8 @@ fn age_between(left: i64, right: i64) -> Outcome {
         return Err(SqlError::new(SqlState::new("22008"), message));
     }
     let (later, earlier) = if left < right { (right, left) } else { (left, right) };
-    let ((y1, m1, d1), (y2, m2, d2)) = (
-        civil_from_days(later.div_euclid(DAY_MICROS)),
-        civil_from_days(earlier.div_euclid(DAY_MICROS)),
-    );
+    let (y1, m1, d1) = civil_from_days(later.div_euclid(DAY_MICROS));
+    let (y2, m2, d2) = civil_from_days(earlier.div_euclid(DAY_MICROS));
     let mut micros = later.rem_euclid(DAY_MICROS) - earlier.rem_euclid(DAY_MICROS);
     let mut days = d1 - d2;
     let mut months = (y1 - y2) * 12 + m1 - m2;

@@ -78,7 +78,8 @@ struct TimeOfDay(i64);
 
 impl FromArguments<'_> for TimeOfDay {
     fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
-        let (hour, minute): (i64, i64) = (arguments.take()?, arguments.take()?);
+        let hour: i64 = arguments.take()?;
+        let minute: i64 = arguments.take()?;
         let seconds: f64 = arguments.take()?;
         let fits = (0..24).contains(&hour) && (0..60).contains(&minute)
             || hour == 24 && minute == 0 && seconds == 0.0;

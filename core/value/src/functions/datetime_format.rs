@@ -63,7 +63,8 @@ struct Clock {
 
 impl Clock {
     fn new(local: i64) -> Self {
-        let (days, micros) = (local.div_euclid(DAY_MICROS), local.rem_euclid(DAY_MICROS));
+        let days = local.div_euclid(DAY_MICROS);
+        let micros = local.rem_euclid(DAY_MICROS);
         let (year, month, day) = civil_from_days(days);
         Self { days, micros, year, month, day, ..Self::default() }
     }
@@ -110,7 +111,10 @@ impl Clock {
     /// Returns the value of a numeric pattern, and its least number of digits.
     fn number(&self, name: &str) -> Option<(i64, usize)> {
         let Self { is_interval, days, micros, year, month, day, .. } = *self;
-        let (seconds, len) = (micros / 1_000_000, name.len());
+        let seconds = micros / 1_000_000;
+        let len = name.len();
+
+        // There is no year 0, so the year 0 is shown as 1 BC.
         let shown = |year: i64| if year <= 0 && !is_interval { 1 - year } else { year };
         let year_day =
             || if is_interval { (year * 12 + month) * 30 + day } else { day_of_year(days) };
@@ -154,8 +158,10 @@ impl Clock {
         let is_backward = self.is_interval && (self.month < 0 || self.year < 0);
         let month = (self.month - i64::from(!is_backward)).rem_euclid(12) as usize;
         let weekday = WEEKDAYS[day_of_week(self.days) as usize];
-        let (hours, minutes) = (self.offset.abs() / 3_600, self.offset.abs() / 60 % 60);
-        let (sign, digits) = (if self.offset < 0 { '-' } else { '+' }, 1 + usize::from(is_padded));
+        let hours = self.offset.abs() / 3_600;
+        let minutes = self.offset.abs() / 60 % 60;
+        let sign = if self.offset < 0 { '-' } else { '+' };
+        let digits = 1 + usize::from(is_padded);
         let (word, width) = match name {
             "AM" | "PM" => (["AM", "PM"][is_late], 0),
             "A.M." | "P.M." => (["A.M.", "P.M."][is_late], 0),

@@ -262,7 +262,8 @@ fn add(local: i64, interval: &Interval) -> Result<i64, SqlError> {
     if interval.months != 0 {
         let (year, month, day) = civil_from_days(days);
         let months = year * 12 + month - 1 + i64::from(interval.months);
-        let (year, month) = (months.div_euclid(12), months.rem_euclid(12) + 1);
+        let year = months.div_euclid(12);
+        let month = months.rem_euclid(12) + 1;
         days = days_from_civil(year, month, day.min(days_in_month(year, month)));
     }
     days += i64::from(interval.days);

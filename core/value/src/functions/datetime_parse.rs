@@ -53,7 +53,8 @@ impl Scanned {
         let beyond = |what: &str| overflow(format!("{what} out of range: \"{text}\""));
         let (time, days) =
             reader.time()?.zip(reader.days()?).ok_or_else(|| beyond("date/time field value"))?;
-        let (hours, minutes) = (reader.get(Slot::ZoneHour), reader.get(Slot::ZoneMinute));
+        let hours = reader.get(Slot::ZoneHour);
+        let minutes = reader.get(Slot::ZoneMinute);
         if !(0..16).contains(&hours) || !(0..60).contains(&minutes) {
             return Err(
                 beyond("time zone displacement").with(|error| error.state = SqlState::new("22009"))
@@ -168,12 +169,15 @@ impl Reader<'_> {
     }
 
     fn read(&mut self, template: &str) -> Result<(), SqlError> {
+        // Strict mode accepts only the standard separators in the template.
         let is_odd = |item: &TemplateItem<'_>| matches!(item, TemplateItem::Plain(c) if !"-./,':; ".contains(*c));
         if self.is_strict
             && let Some(TemplateItem::Plain(c)) = items(template).find(is_odd)
         {
             return Err(malformed(format!("invalid datetime format separator: \"{c}\"")));
         }
+
+        // Match the items of the template with the input. Without FX, blanks around the fields are skipped.
         let mut all = items(template).peekable();
         if !matches!(all.peek(), Some(TemplateItem::Field(Pattern { name: "FX", .. }))) {
             self.skip_blanks();
@@ -214,6 +218,8 @@ impl Reader<'_> {
                 TemplateItem::Plain(_) | TemplateItem::Quoted(_) => self.advance(1),
             }
         }
+
+        // In strict mode, the template and the input must end together.
         if self.is_strict && all.next().is_some() {
             return Err(malformed("input string is too short for datetime format"));
         }
@@ -228,6 +234,8 @@ impl Reader<'_> {
     /// Reads a field. With `is_exact`, a number must have the width of its pattern.
     fn field(&mut self, pattern: Pattern<'_>, is_exact: bool) -> Result<(), SqlError> {
         let Pattern { name, written, .. } = pattern;
+
+        // A template cannot mix the fields of ISO weeks with those of the Gregorian calendar.
         let is_iso = name.starts_with('I');
         let is_calendar = name.starts_with(['I', 'Y', 'W', 'R'])
             || matches!(name, "D" | "DD" | "DDD" | "MM" | "MON" | "MONTH");
@@ -237,6 +245,8 @@ impl Reader<'_> {
             ));
         }
         self.is_half_day |= matches!(name, "HH" | "HH12" | "AM" | "PM" | "A.M." | "P.M.");
+
+        // Read the value as a word or a number.
         let (slot, value) = match name {
             "AM" | "PM" => (Slot::Afternoon, self.word(&["AM", "PM"], written)?),
             "A.M." | "P.M." => (Slot::Afternoon, self.word(&["A.M.", "P.M."], written)?),
@@ -256,6 +266,8 @@ impl Reader<'_> {
             }
             _ => self.number(pattern, is_exact)?,
         };
+
+        // A field that occurs twice must have the same value, unless its first value was 0.
         if self.slots[slot as usize].replace(value).is_some_and(|old| old != 0 && old != value) {
             let message =
                 format!("conflicting values for \"{written}\" field in formatting string");
@@ -337,8 +349,9 @@ impl Reader<'_> {
     /// Reads the last of the words that matches. Returns its position.
     fn word(&mut self, words: &[&str], name: &str) -> Result<i64, SqlError> {
         let text = self.rest;
-        let begins =
-            |word: &&str| text.get(..word.len()).is_some_and(|own| own.eq_ignore_ascii_case(word));
+        let begins = |word: &&str| {
+            text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
+        };
         let at = words.iter().rposition(begins).ok_or_else(|| {
             invalid(text.split(char::is_whitespace).next().unwrap_or(text), name)
                 .detail("The given value did not match any of the allowed values for this field.")
@@ -350,7 +363,8 @@ impl Reader<'_> {
     /// Returns the year. Year 0 is 1 BC, which is the default.
     fn year(&self) -> i64 {
         let sign = 1 - 2 * self.get(Slot::Era);
-        let (year, century) = (self.get(Slot::Year), self.get(Slot::Century));
+        let year = self.get(Slot::Year);
+        let century = self.get(Slot::Century);
         let signed = sign
             * match year {
                 _ if century == 0 || year != 0 && 2 < self.year_digits => year,
@@ -365,7 +379,8 @@ impl Reader<'_> {
     fn days(&self) -> Result<Option<i64>, SqlError> {
         let given = |slot| Some(self.get(slot)).filter(|value| *value != 0);
         let first_of_week = |slot| given(slot).map(|week| week * 7 - 6);
-        let (year, month) = (self.year(), given(Slot::Month).unwrap_or(1));
+        let year = self.year();
+        let month = given(Slot::Month).unwrap_or(1);
         let day = given(Slot::Day).or(first_of_week(Slot::MonthWeek)).unwrap_or(1);
         if let Some(julian) = given(Slot::Julian) {
             return Ok(Some(julian + i64::from(DATE_MIN)));

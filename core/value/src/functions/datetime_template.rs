@@ -93,9 +93,10 @@ fn pattern<'a>(rest: &mut &'a str) -> Option<Pattern<'a>> {
     let prefix = modifier(rest, &["FM", "fm", "TM", "tm"]);
     let text = *rest;
     let (name, written) = patterns(text.chars().next()?).iter().find_map(|name| {
-        let own = text.get(..name.len()).filter(|own| own.eq_ignore_ascii_case(name))?;
-        let has_one_case = own == *name || !own.contains(char::is_uppercase);
-        (has_one_case || matches!(own, "Day" | "Dy" | "Month" | "Mon")).then_some((*name, own))
+        let written = text.get(..name.len()).filter(|start| start.eq_ignore_ascii_case(name))?;
+        let has_one_case = written == *name || !written.contains(char::is_uppercase);
+        (has_one_case || matches!(written, "Day" | "Dy" | "Month" | "Mon"))
+            .then_some((*name, written))
     })?;
     *rest = &text[name.len()..];
     Some(Pattern { name, written, prefix, suffix: modifier(rest, &["TH", "th"]) })

@@ -24,7 +24,7 @@ functions!(
     ) -> Outcome {
         let minus = operators("-")
             .iter()
-            .find(|own| own.function.args == function.args)
+            .find(|operator| operator.function.args == function.args)
             .expect("each of these types has a difference");
         let ordered = if left.compare(right).is_lt() { [right, left] } else { [left, right] };
         call(minus.function, &ordered.map(Datum::clone), context)

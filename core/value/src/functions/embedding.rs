@@ -71,9 +71,11 @@ functions!(
     #[sql(15457 l2_normalize(SPARSEVEC) -> SPARSEVEC, Immutable)]
     fn normalize(vector: &Compound) -> Outcome {
         let norm = norm(vector)?.get::<f64>()?.max(f64::MIN_POSITIVE);
-        let (ty, scaled) = (type_of(vector), |own: f32| (f64::from(own) / norm) as f32);
+        let ty = type_of(vector);
+        let scaled = |element: f32| (f64::from(element) / norm) as f32;
         if ty.oid == oid::SPARSEVEC {
-            let all = sparse::entries(vector).into_iter().map(|(at, own)| (at, scaled(own)));
+            let all =
+                sparse::entries(vector).into_iter().map(|(at, element)| (at, scaled(element)));
             return sparse::datum(ty, sparse::dimensions(vector), &Vec::from_iter(all));
         }
         datum(ty, &Vec::from_iter(elements(vector).into_iter().map(scaled)))
@@ -110,14 +112,14 @@ functions!(
         let kept = (1..)
             .zip(elements(vector))
             .filter(|(at, _): &(i64, f32)| (start..start + count).contains(at));
-        datum(type_of(vector), &Vec::from_iter(kept.map(|(_, own)| own)))
+        datum(type_of(vector), &Vec::from_iter(kept.map(|(_, element)| element)))
     }
 
     #[sql(15423 binary_quantize(VECTOR) -> BIT, Immutable)]
     #[sql(15443 binary_quantize(HALFVEC) -> BIT, Immutable)]
     fn binary_quantize(vector: &Compound) -> Outcome {
         let bits = String::from_iter(
-            elements(vector).into_iter().map(|own| if 0.0 < own { '1' } else { '0' }),
+            elements(vector).into_iter().map(|element| if 0.0 < element { '1' } else { '0' }),
         );
         Ok(Compound::datum(oid::BIT, vec![Datum::text(&bits)]))
     }
@@ -153,7 +155,8 @@ fn ones(
     right: &Compound,
     combine: impl Fn(u8, u8) -> u8,
 ) -> Result<f64, SqlError> {
-    let (left, right) = (left.text().bytes(), right.text().bytes());
+    let left = left.text().bytes();
+    let right = right.text().bytes();
     if left.len() != right.len() {
         return wrong(&format!("different bit lengths {} and {}", left.len(), right.len()));
     }
@@ -163,11 +166,13 @@ fn ones(
 /// Returns the two elements of each dimension. For sparse vectors it omits pairs of zeros.
 fn pairs(left: &Compound, right: &Compound) -> Result<Vec<[f32; 2]>, SqlError> {
     let (first, second, all) = if left.oid == oid::SPARSEVEC {
-        let (a, b) = (sparse::entries(left), sparse::entries(right));
+        let a = sparse::entries(left);
+        let b = sparse::entries(right);
         let all = sparse::merged(&a, &b).map(|(_, both)| both).collect();
         (sparse::dimensions(left), sparse::dimensions(right), all)
     } else {
-        let (a, b) = (elements(left), elements(right));
+        let a = elements(left);
+        let b = elements(right);
         (a.len(), b.len(), a.into_iter().zip(b).map(|(a, b)| [a, b]).collect())
     };
     if first != second {

@@ -20,8 +20,9 @@ functions!(
 
     #[sql(1813 convert(BYTEA, NAME, NAME) -> BYTEA, Stable)]
     fn convert(bytes: &[u8], from: &str, to: &str) -> Outcome {
-        let (from, to) = (named(from, "source ")?, named(to, "destination ")?);
-        if [from, to].iter().all(|own| own.name() != "SQL_ASCII") {
+        let from = named(from, "source ")?;
+        let to = named(to, "destination ")?;
+        if [from, to].iter().all(|encoding| encoding.name() != "SQL_ASCII") {
             return encoded(&decoded(bytes, from)?, to);
         }
         // The bytes stay as they are, and must be valid in the other encoding.
@@ -35,8 +36,10 @@ functions!(
     #[sql(1713 length(BYTEA, NAME) -> INT4, Stable)]
     fn length(bytes: &[u8], encoding: &str) -> Outcome {
         match named(encoding, "")? {
-            own if own.length_max() == 1 && !bytes.contains(&0) => Ok(int(bytes.len())),
-            own => Ok(int(decoded(bytes, own)?.chars().count())),
+            source_encoding if source_encoding.length_max() == 1 && !bytes.contains(&0) => {
+                Ok(int(bytes.len()))
+            }
+            source_encoding => Ok(int(decoded(bytes, source_encoding)?.chars().count())),
         }
     }
 
@@ -53,7 +56,7 @@ functions!(
     #[sql(2319 pg_encoding_max_length(INT4) -> INT4, Immutable)]
     fn length_max(number: i64) -> Outcome {
         Ok(Encoding::numbered(number)
-            .map_or(Datum::Null, |own| Datum::Int4(own.length_max().into())))
+            .map_or(Datum::Null, |encoding| Datum::Int4(encoding.length_max().into())))
     }
 );
 

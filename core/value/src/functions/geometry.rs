@@ -117,13 +117,13 @@ functions!(
     }
 
     #[sql(976 width(BOX) -> FLOAT8, Immutable)]
-    fn width(own: Rectangle) -> Outcome {
-        sum(own.high.0, -own.low.0).map(Datum::Float8)
+    fn width(rectangle: Rectangle) -> Outcome {
+        sum(rectangle.high.0, -rectangle.low.0).map(Datum::Float8)
     }
 
     #[sql(977 height(BOX) -> FLOAT8, Immutable)]
-    fn height(own: Rectangle) -> Outcome {
-        sum(own.high.1, -own.low.1).map(Datum::Float8)
+    fn height(rectangle: Rectangle) -> Outcome {
+        sum(rectangle.high.1, -rectangle.low.1).map(Datum::Float8)
     }
 
     #[sql(1470 radius(CIRCLE) -> FLOAT8, Immutable)]
@@ -184,7 +184,9 @@ functions!(
             _ => false, // one has no direction
         };
         point_or_null(
-            on.nearest(&to).filter(|own| !is_parallel && !own.1.is_nan()).map(|own| own.0),
+            on.nearest(&to)
+                .filter(|nearest| !is_parallel && !nearest.1.is_nan())
+                .map(|nearest| nearest.0),
         )
     }
 
@@ -200,7 +202,8 @@ functions!(
 
     #[sql(980 box_intersect(BOX, BOX) -> BOX as "#", Immutable)]
     fn intersection(a: Rectangle, b: Rectangle) -> Outcome {
-        let (high, low) = (Rectangle::new(a.high, b.high).low, Rectangle::new(a.low, b.low).high);
+        let high = Rectangle::new(a.high, b.high).low;
+        let low = Rectangle::new(a.low, b.low).high;
         Ok(if a.overlaps(b) { Figure::Box(Rectangle { high, low }).datum() } else { Datum::Null })
     }
 
@@ -209,7 +212,7 @@ functions!(
     #[sql(1436 path_add_pt(PATH, POINT) -> PATH as "+", Immutable)]
     #[sql(1441 point_add(POINT, POINT) -> POINT as "+", Immutable)]
     fn plus(shape: Figure, by: Point) -> Outcome {
-        transformed(shape, |own| Ok(Point(sum(own.0, by.0)?, sum(own.1, by.1)?)), Ok)
+        transformed(shape, |point| Ok(Point(sum(point.0, by.0)?, sum(point.1, by.1)?)), Ok)
     }
 
     #[sql(1147 circle_sub_pt(CIRCLE, POINT) -> CIRCLE as "-", Immutable)]
@@ -227,7 +230,7 @@ functions!(
     fn times(shape: Figure, by: Point) -> Outcome {
         transformed(
             shape,
-            |own| complex_product(own, by),
+            |point| complex_product(point, by),
             |radius| product(radius, by.distance(Point::default())),
         )
     }
@@ -238,8 +241,8 @@ functions!(
     #[sql(1444 point_div(POINT, POINT) -> POINT as "/", Immutable)]
     fn divided(shape: Figure, by: Point) -> Outcome {
         let square = sum(product(by.0, by.0)?, product(by.1, by.1)?)?;
-        let moved = |own| {
-            let Point(x, y) = complex_product(own, Point(by.0, -by.1))?;
+        let moved = |point| {
+            let Point(x, y) = complex_product(point, Point(by.0, -by.1))?;
             Ok(Point(quotient(x, square)?, quotient(y, square)?))
         };
         transformed(shape, moved, |radius| quotient(radius, by.distance(Point::default())))
@@ -247,7 +250,7 @@ functions!(
 );
 
 fn point_or_null(point: Option<Point>) -> Outcome {
-    Ok(point.map_or(Datum::Null, |own| Figure::Point(own).datum()))
+    Ok(point.map_or(Datum::Null, |point| Figure::Point(point).datum()))
 }
 
 fn transformed(
@@ -257,7 +260,7 @@ fn transformed(
 ) -> Outcome {
     let points = shape.points().into_iter().map(moved).collect::<Result<Vec<_>, _>>()?;
     Ok(Figure::datum(match (shape, points.as_slice()) {
-        (Figure::Point(_), [own]) => Figure::Point(*own),
+        (Figure::Point(_), [point]) => Figure::Point(*point),
         (Figure::Box(_), [a, b]) => Figure::Box(Rectangle::new(*a, *b)),
         (Figure::Circle(_, radius), [center]) => Figure::Circle(*center, scaled(radius)?),
         (path, _) => Figure::Path(points, matches!(path, Figure::Path(_, true))),
@@ -289,7 +292,7 @@ fn quotient(a: f64, b: f64) -> Result<f64, SqlError> {
 /// Fails with 22003 if a result is infinite or zero although no operand is.
 fn checked(result: f64, a: f64, b: f64) -> Result<f64, SqlError> {
     match result.abs() {
-        _ if [a, b].iter().any(|own| *own == 0.0 || own.is_infinite()) => Ok(result),
+        _ if [a, b].iter().any(|operand| *operand == 0.0 || operand.is_infinite()) => Ok(result),
         f64::INFINITY => Err(beyond("value out of range: overflow")),
         0.0 => Err(beyond("value out of range: underflow")),
         _ => Ok(result),
@@ -321,9 +324,9 @@ macro_rules! from_shape {
 }
 
 from_shape! {
-    Point { Figure::Point(own) => own }
-    Segment { Figure::Segment(own) => own }
-    Equation { Figure::Line(own) => own }
-    Rectangle { Figure::Box(own) => own }
+    Point { Figure::Point(shape) => shape }
+    Segment { Figure::Segment(shape) => shape }
+    Equation { Figure::Line(shape) => shape }
+    Rectangle { Figure::Box(shape) => shape }
     Circle { Figure::Circle(center, radius) => Self(center, radius) }
 }

@@ -190,26 +190,26 @@ functions!(
 
     #[sql(997 lseg_vertical(LSEG) -> BOOL as "?|", Immutable)]
     #[sql(1410 isvertical(LSEG) -> BOOL, Immutable)]
-    fn vertical_segment(own: Segment) -> Outcome {
-        vertical(own.0, own.1)
+    fn vertical_segment(segment: Segment) -> Outcome {
+        vertical(segment.0, segment.1)
     }
 
     #[sql(998 lseg_horizontal(LSEG) -> BOOL as "?-", Immutable)]
     #[sql(1411 ishorizontal(LSEG) -> BOOL, Immutable)]
-    fn horizontal_segment(own: Segment) -> Outcome {
-        horizontal(own.0, own.1)
+    fn horizontal_segment(segment: Segment) -> Outcome {
+        horizontal(segment.0, segment.1)
     }
 
     #[sql(1414 isvertical(LINE) -> BOOL, Immutable)]
     #[sql(1498 line_vertical(LINE) -> BOOL as "?|", Immutable)]
-    fn vertical_line(own: Equation) -> Outcome {
-        Ok(Datum::Bool(is_zero(own.0[1])))
+    fn vertical_line(line: Equation) -> Outcome {
+        Ok(Datum::Bool(is_zero(line.0[1])))
     }
 
     #[sql(1415 ishorizontal(LINE) -> BOOL, Immutable)]
     #[sql(1499 line_horizontal(LINE) -> BOOL as "?-", Immutable)]
-    fn horizontal_line(own: Equation) -> Outcome {
-        Ok(Datum::Bool(is_zero(own.0[0])))
+    fn horizontal_line(line: Equation) -> Outcome {
+        Ok(Datum::Bool(is_zero(line.0[0])))
     }
 
     #[sql(995 lseg_parallel(LSEG, LSEG) -> BOOL as "?||", Immutable)]
@@ -252,7 +252,7 @@ functions!(
 fn size(shape: &Figure) -> f64 {
     match shape {
         Figure::Path(points, _) => points.len() as f64,
-        Figure::Segment(own) => own.length(),
+        Figure::Segment(segment) => segment.length(),
         box_or_circle => box_or_circle.area(),
     }
 }

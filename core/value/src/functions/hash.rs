@@ -77,13 +77,17 @@ functions!(
     #[sql(14257 hstore_hash(HSTORE) -> INT4, Immutable)]
     #[sql(14258 hstore_hash_extended(HSTORE, INT8) -> INT8, Immutable)]
     fn hash(function: &FunctionDef, value: &Datum, seed: Option<i64>) -> Outcome {
-        let own = TypeHasher {
+        let hasher = TypeHasher {
             seed: seed.unwrap_or(0).cast_unsigned(),
             is_extended: seed.is_some(),
             is_key: false,
         };
-        let hash = own.value(value, function.args[0])?;
-        Ok(if own.is_extended { Datum::Int8(hash.cast_signed()) } else { Datum::Int4(hash as i32) })
+        let hash = hasher.value(value, function.args[0])?;
+        Ok(if hasher.is_extended {
+            Datum::Int8(hash.cast_signed())
+        } else {
+            Datum::Int4(hash as i32)
+        })
     }
 );
 
@@ -96,11 +100,11 @@ impl DataType {
     /// Whether it can be the key of PARTITION BY HASH.
     pub fn has_hash(&self) -> bool {
         match self {
-            _ if let Some(own) = self.range_family() => own.bound.has_hash(),
+            _ if let Some(family) = self.range_family() => family.bound.has_hash(),
             Self::Array(element) => element.has_hash(),
             Self::Row(row) => row.types().all(Self::has_hash),
-            Self::Compound(own) => matches!(
-                own.oid,
+            Self::Compound(compound_type) => matches!(
+                compound_type.oid,
                 oid::MACADDR
                     | oid::MACADDR8
                     | oid::INET
@@ -165,21 +169,21 @@ impl TypeHasher {
             Datum::Text(text) if ty == oid::INTERNAL_CHAR => {
                 self.integer(text.bytes().next().unwrap_or(0).into())
             }
-            Datum::Interval(own) => self.integer(own.span() as i64),
-            Datum::Array(own) if ty == oid::OIDVECTOR => {
-                work::charge(own.items.len() as u64);
-                let all = own.items.iter().filter_map(Datum::as_i64);
+            Datum::Interval(interval) => self.integer(interval.span() as i64),
+            Datum::Array(array) if ty == oid::OIDVECTOR => {
+                work::charge(array.items.len() as u64);
+                let all = array.items.iter().filter_map(Datum::as_i64);
                 seeded_hash(
-                    &Vec::from_iter(all.flat_map(|own| (own as u32).to_le_bytes())),
+                    &Vec::from_iter(all.flat_map(|number| (number as u32).to_le_bytes())),
                     self.seed,
                 )
             }
-            Datum::Array(own) => {
-                let ty = self.checked(&own.element)?;
-                own.items.iter().try_fold(1, |hash, item| self.with(hash, item, ty))?
+            Datum::Array(array) => {
+                let ty = self.checked(&array.element)?;
+                array.items.iter().try_fold(1, |hash, item| self.with(hash, item, ty))?
             }
-            Datum::Record(own) => {
-                let mut fields = own.values.iter().zip(own.ty.types());
+            Datum::Record(record) => {
+                let mut fields = record.values.iter().zip(record.ty.types());
                 fields.try_fold(0, |hash, (field, ty)| self.with(hash, field, self.checked(ty)?))?
             }
             Datum::Json(text) => match json::parse(text, "jsonb")? {
@@ -188,7 +192,7 @@ impl TypeHasher {
                 root @ (Json::Array(_) | Json::Object(_)) => self.with_json(0, &root)?,
                 scalar => self.with_json(0, &Json::Array(vec![scalar]))?,
             },
-            Datum::Compound(own) => self.compound(own)?,
+            Datum::Compound(compound) => self.compound(compound)?,
             _ => scalar_hash(value, self.seed),
         })
     }
@@ -221,21 +225,23 @@ impl TypeHasher {
 
     /// The parser of JSON limits the depth of this recursion.
     fn with_json(self, hash: u64, value: &Json<'_>) -> Result<u64, SqlError> {
-        let text = |own: &str| seeded_hash(own.as_bytes(), self.seed);
+        let text = |string: &str| seeded_hash(string.as_bytes(), self.seed);
         let scalar = match value {
             Json::Null => self.seed.wrapping_add(1),
-            Json::Bool(own) if self.seed == 0 => 4 >> u8::from(*own),
-            Json::Bool(own) => self.integer((*own).into()),
-            Json::Number(own) => scalar_hash(&Datum::Numeric(Numeric::parse(own)?), self.seed),
-            Json::String(own) => text(own),
+            Json::Bool(flag) if self.seed == 0 => 4 >> u8::from(*flag),
+            Json::Bool(flag) => self.integer((*flag).into()),
+            Json::Number(number) => {
+                scalar_hash(&Datum::Numeric(Numeric::parse(number)?), self.seed)
+            }
+            Json::String(string) => text(string),
             Json::Array(all) => {
                 let start = hash ^ 0x4000_0000_4000_0000;
-                return all.iter().try_fold(start, |hash, own| self.with_json(hash, own));
+                return all.iter().try_fold(start, |hash, element| self.with_json(hash, element));
             }
             Json::Object(all) => {
                 let start = hash ^ 0x2000_0000_2000_0000;
-                return all.iter().try_fold(start, |hash, (key, own)| {
-                    self.with_json(rotated(hash) ^ text(key), own)
+                return all.iter().try_fold(start, |hash, (key, member)| {
+                    self.with_json(rotated(hash) ^ text(key), member)
                 });
             }
         };

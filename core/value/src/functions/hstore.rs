@@ -24,7 +24,7 @@ use crate::types::compound::hstore::{datum, get, pairs};
 functions!(
     #[sql(14213 hstore(RECORD) -> HSTORE, Immutable, lax, bind(BindHook::RowFields))]
     fn of_row(row: &Datum, sample: Option<&Array>, context: &EvalContext<'_>) -> Outcome {
-        let (ty, values) = match (row, sample.map(|own| &own.element)) {
+        let (ty, values) = match (row, sample.map(|sample| &sample.element)) {
             (Datum::Record(record), _) => (&record.ty, &record.values[..]),
             (_, Some(DataType::Row(ty))) => (ty, &[][..]),
             _ => return Ok(Datum::Null), // has no known fields
@@ -34,7 +34,7 @@ functions!(
             None | Some(Datum::Null) => Ok(Datum::Null),
             Some(value) => Ok(Datum::text(&value.to_text(ty, &context.render_options())?)),
         }))?;
-        hstore(&[keys, values].map(|own| Datum::array(DataType::Text, own)))
+        hstore(&[keys, values].map(|elements| Datum::array(DataType::Text, elements)))
     }
 
     #[sql(14210 hstore(TEXT, TEXT) -> HSTORE, Immutable, lax)]
@@ -45,10 +45,11 @@ functions!(
         let Some(first) = given.first().filter(|first| !first.is_null()) else {
             return Ok(Datum::Null);
         };
-        let (keys, values) = (first.listed(), given.get(1).unwrap_or(&Datum::Null).listed());
+        let keys = first.listed();
+        let values = given.get(1).unwrap_or(&Datum::Null).listed();
         let wrong = |message: &str| Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
         let pairs: Vec<_> = match given {
-            _ if given.iter().any(|own| 3 < own.shape().len() + given.len()) => {
+            _ if given.iter().any(|argument| 3 < argument.shape().len() + given.len()) => {
                 return wrong("wrong number of array subscripts");
             }
             [_] if first.shape().get(1).is_some_and(|len| *len != 2) => {
@@ -130,13 +131,13 @@ functions!(
                 None => out.push_str("null"),
                 Some("t") => out.push_str("true"),
                 Some("f") => out.push_str("false"),
-                Some(own)
-                    if own.bytes().all(|byte| b"0123456789+-.eE".contains(&byte))
-                        && json::check(own).is_ok() =>
+                Some(number)
+                    if number.bytes().all(|byte| b"0123456789+-.eE".contains(&byte))
+                        && json::check(number).is_ok() =>
                 {
-                    out.push_str(own)
+                    out.push_str(number)
                 }
-                Some(own) => json::quote(&mut out, own),
+                Some(string) => json::quote(&mut out, string),
             }
             check_size(out.len())?;
         }
@@ -169,7 +170,7 @@ functions!(
         sample: Option<&Array>,
         context: &EvalContext<'_>,
     ) -> Outcome {
-        let (ty, mut values) = match (base, sample.map(|own| &own.element)) {
+        let (ty, mut values) = match (base, sample.map(|sample| &sample.element)) {
             (Datum::Record(record), _) => (&record.ty, record.values.clone()),
             (_, Some(DataType::Row(ty))) => (ty, vec![Datum::Null; ty.fields.len()]),
             _ => {

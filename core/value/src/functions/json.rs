@@ -93,7 +93,8 @@ functions!(
 
     #[sql(4048 jsonb_exists_any(JSONB, TEXT_ARRAY) -> BOOL as "?|", Immutable)]
     fn exists_any(whole: &str, keys: &Array) -> Outcome {
-        let (wanted, mut found) = (strings(keys), false);
+        let wanted = strings(keys);
+        let mut found = false;
         visit_keys(whole, |key| {
             found = wanted.contains(key);
             !found
@@ -181,7 +182,9 @@ functions!(
     /// `json_strip_nulls`, whose result has no blanks.
     #[sql(3261 json_strip_nulls(JSON) -> JSON, Immutable)]
     fn strip_nulls_compact(whole: &str) -> Outcome {
-        let (mut value, mut is_quoted, mut is_escaped) = (without_nulls(whole)?, false, false);
+        let mut value = without_nulls(whole)?;
+        let mut is_quoted = false;
+        let mut is_escaped = false;
         value.retain(|c| {
             is_quoted ^= c == '"' && !is_escaped;
             is_escaped = c == '\\' && !is_escaped;

@@ -79,10 +79,12 @@ functions!(
             }
             ([] | [_] | [_, 2], Datum::Null) => keys.items.clone(),
             ([_, _], Datum::Null) => return fail("array must have two columns"),
-            (own, _) if 1 < own.len() || own.len() != values.shape().len() => {
+            (key_shape, _) if 1 < key_shape.len() || key_shape.len() != values.shape().len() => {
                 return fail("wrong number of array subscripts");
             }
-            (own, _) if own != values.shape() => return fail("mismatched array dimensions"),
+            (key_shape, _) if key_shape != values.shape() => {
+                return fail("mismatched array dimensions");
+            }
             _ => keys.items.iter().zip(values.listed()).flat_map(<[_; 2]>::from).cloned().collect(),
         };
         if pairs.iter().step_by(2).any(Datum::is_null) {
@@ -122,6 +124,7 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
         Datum::Float8(value) if value.is_finite() => out.push_str(&shown(datum, context)?),
         Datum::Array(array) => {
             out.push('[');
+            // The elements are stored flat. Brackets open and close at the boundaries of the dimensions.
             for (at, item) in array.items.iter().enumerate() {
                 out.push_str(if at == 0 { "" } else { "," });
                 out.extend(std::iter::repeat_n('[', array.boundaries(at)));
@@ -145,6 +148,7 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
             write(out, &hstore_to_json(value, context)?, context)?;
         }
         Datum::Compound(time) if time.oid == oid::TIMETZ && time.number(1) % 3_600 == 0 => {
+            // JSON shows the minutes of an offset even if they are zero.
             quote(out, &(shown(datum, context)? + ":00"))
         }
         Datum::Date(_) => quote(out, &shown(datum, &iso(context))?),
@@ -197,7 +201,9 @@ pub(super) fn object(
     let mut out = String::from("{");
     for (at, pair) in values.chunks_exact(2).enumerate() {
         out.push_str(if at == 0 { "" } else { ", " });
-        let (number, mut key) = (at * 2 + 1, String::new());
+        // A key must be a scalar that is not null.
+        let number = at * 2 + 1;
+        let mut key = String::new();
         match &pair[0] {
             Datum::Null if type_name == "json" => {
                 return Err(invalid(&format!("argument {number} cannot be null"))
@@ -211,6 +217,7 @@ pub(super) fn object(
             }
             scalar => write(&mut key, scalar, context)?,
         }
+        // Quote a key that was not written as a string, such as a number.
         if key.starts_with('"') {
             out.push_str(&key)
         } else {

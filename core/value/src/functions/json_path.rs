@@ -76,7 +76,8 @@ impl Selection {
 
 impl FromArguments<'_> for Selection {
     fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
-        let (target, path) = (arguments.take::<&str>()?, parse(arguments.take::<&str>()?)?);
+        let target = arguments.take::<&str>()?;
+        let path = parse(arguments.take::<&str>()?)?;
         let variables = arguments.take::<Option<&str>>()?.unwrap_or("{}");
         if kind(variables) != JsonKind::Object {
             let detail =

@@ -128,6 +128,7 @@ impl<'a> PathRun<'a> {
             }
             PathExpr::Steps(base, steps) => self.steps(base, steps, here, out)?,
             PathExpr::Arithmetic(op, operands) => {
+                // Each operand of a binary operator must be a single number.
                 let left = self.number(
                     &operands[0],
                     here,
@@ -141,6 +142,7 @@ impl<'a> PathRun<'a> {
                 out.push(arithmetic(*op, &left, &right)?.to_string());
             }
             PathExpr::Sign(negative, operand) => {
+                // A sign applies to each item of its operand.
                 for item in self.unwrapped(self.items(operand, here)?)? {
                     let sign = if *negative { '-' } else { '+' };
                     let Some(number) = numeric(&item)? else {
@@ -153,6 +155,7 @@ impl<'a> PathRun<'a> {
                     out.push(number.to_string());
                 }
             }
+            // A condition yields a JSON Boolean, or null if it is unknown.
             condition => out.push(match self.test(condition, here)? {
                 Some(true) => "true".to_owned(),
                 Some(false) => "false".to_owned(),
@@ -227,7 +230,10 @@ impl<'a> PathRun<'a> {
         unwrap: bool,
         out: &mut Vec<String>,
     ) -> Result<(), SqlError> {
-        let (kind, strict) = (kind(item), self.path.strict);
+        let kind = kind(item);
+        let strict = self.path.strict;
+
+        // Lax mode unwraps one level of an array for a step that does not apply to arrays.
         let applies_to_arrays = match step {
             PathStep::AnyElement | PathStep::Elements(_) | PathStep::AnyLevel(..) => true,
             PathStep::Method(name) => matches!(name.as_str(), "type" | "size"),
@@ -242,6 +248,9 @@ impl<'a> PathRun<'a> {
             }
             return Ok(());
         }
+
+        // A step that does not fit the item is an error in strict mode.
+        // In lax mode it yields nothing, and `[*]` yields the item itself.
         match step {
             PathStep::Member(name) if kind == JsonKind::Object => {
                 let mut members = parts(item).into_iter().flatten();
@@ -383,6 +392,8 @@ impl<'a> PathRun<'a> {
 
     fn method(&self, item: &str, name: &str, out: &mut Vec<String>) -> Result<(), SqlError> {
         let kind = kind(item);
+
+        // `type` and `size` accept items that are not numbers. In lax mode, the size of a scalar or an object is 1.
         if name == "type" {
             let name = time_of(item).map_or_else(|| kind.name().to_owned(), |(_, ty)| ty.name());
             out.push(format!("\"{name}\""));
@@ -400,6 +411,8 @@ impl<'a> PathRun<'a> {
             out.push(count.to_string());
             return Ok(());
         }
+
+        // The other methods need a number. `double` also converts a string.
         let number = match (name, kind) {
             ("double", JsonKind::String) => match scalar_text(item)?.as_deref().map(Numeric::parse)
             {
@@ -434,6 +447,7 @@ impl<'a> PathRun<'a> {
     fn test(&self, expr: &PathExpr, here: Here<'_>) -> Result<Option<bool>, SqlError> {
         self.allowance.spend(1)?;
         Ok(match expr {
+            // AND and OR use three-valued logic, and skip the right side if the left one decides.
             PathExpr::And(sides) => match self.test(&sides[0], here)? {
                 Some(false) => Some(false),
                 left => match self.test(&sides[1], here)? {
@@ -451,11 +465,13 @@ impl<'a> PathRun<'a> {
             PathExpr::Not(operand) => self.test(operand, here)?.map(|value| !value),
             PathExpr::IsUnknown(operand) => Some(self.test(operand, here)?.is_none()),
             PathExpr::Exists(operand) => {
+                // An error makes the result unknown, except in lax mode after an item was found.
                 let mut found = Vec::new();
                 let is_complete = caught(self.collect(operand, here, &mut found))?.is_some();
                 (is_complete || !self.path.strict && !found.is_empty()).then_some(!found.is_empty())
             }
             PathExpr::Compare(op, sides) => {
+                // Compare each item on the left with each item on the right.
                 let Some(right) = caught(self.operand(&sides[1], here))? else { return Ok(None) };
                 self.any(&sides[0], here, |left| {
                     right.iter().map(|right| compare(*op, left, right, self.session)).collect()
@@ -497,7 +513,8 @@ impl<'a> PathRun<'a> {
         test: impl Fn(&str) -> Result<Vec<Option<bool>>, SqlError>,
     ) -> Result<Option<bool>, SqlError> {
         let Some(items) = caught(self.operand(expr, here))? else { return Ok(None) };
-        let (mut found, mut unknown) = (false, false);
+        let mut found = false;
+        let mut unknown = false;
         for item in &items {
             for result in test(item)? {
                 self.allowance.spend(1)?;

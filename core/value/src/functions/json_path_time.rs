@@ -22,7 +22,8 @@ pub(super) fn time_of(item: &str) -> Option<(&str, DataType)> {
 
 /// Returns the item for `.datetime(template)`.
 pub(super) fn time_item(text: &str, template: Option<&str>) -> Result<String, SqlError> {
-    let found = template.map_or_else(|| in_iso_format(text), |own| Scanned::of(text, own, true))?;
+    let found = template
+        .map_or_else(|| in_iso_format(text), |template| Scanned::of(text, template, true))?;
     let fail = |what| {
         Err(SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, format!("datetime format is {what}")))
     };
@@ -66,15 +67,15 @@ pub(super) fn compare_times(
         .zip(time_of(right))
         .filter(|(left, right)| is_time(&left.1) == is_time(&right.1));
     let Some((left, right)) = pair else { return Ok(None) };
-    let value = |(json, own): &(&str, DataType), other: &DataType| match session {
-        _ if is_zoned(own) || !is_zoned(other) => {
-            parse_text(own, json.trim_matches('"'), &EvalContext::new(&Zone::utc()).moment())
+    let value = |(json, time_type): &(&str, DataType), other: &DataType| match session {
+        _ if is_zoned(time_type) || !is_zoned(other) => {
+            parse_text(time_type, json.trim_matches('"'), &EvalContext::new(&Zone::utc()).moment())
         }
         Some(session) => parse_text(other, json.trim_matches('"'), &session.moment()),
         None => {
             let message = format!(
                 "cannot convert value from {} to {} without time zone usage",
-                own.typname(),
+                time_type.typname(),
                 other.typname()
             );
             Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)

@@ -44,7 +44,8 @@ functions!(
         context: &EvalContext<'_>,
     ) -> SetOutcome {
         check_row_type(&empty.element, function)?;
-        let (value, mut rows) = (value.unwrap_or("[]"), ArrayBuilder::default());
+        let value = value.unwrap_or("[]");
+        let mut rows = ArrayBuilder::default();
         if kind(value) != JsonKind::Array {
             let message = "cannot call json_populate_recordset on a non-array";
             return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
@@ -61,7 +62,8 @@ functions!(
     #[sql(3958 json_each(JSON) -> RECORD {key: TEXT, value: JSON}, Immutable)]
     #[sql(3959 json_each_text(JSON) -> RECORD {key: TEXT, value: TEXT}, Immutable)]
     fn json_each(text: Text, function: &FunctionDef) -> SetOutcome {
-        let (name, as_text) = (function.name, function.columns[1].1 == oid::TEXT);
+        let name = function.name;
+        let as_text = function.columns[1].1 == oid::TEXT;
         match kind(&text) {
             JsonKind::Object => {}
             _ if function.args == [oid::JSONB] => {
@@ -82,7 +84,8 @@ functions!(
     #[sql(3955 json_array_elements(JSON) -> JSON {value: JSON}, Immutable)]
     #[sql(3969 json_array_elements_text(JSON) -> TEXT {value: TEXT}, Immutable)]
     fn json_elements(text: Text, function: &FunctionDef) -> SetOutcome {
-        let (name, as_text) = (function.name, function.returns == oid::TEXT);
+        let name = function.name;
+        let as_text = function.returns == oid::TEXT;
         match (kind(&text), function.args == [oid::JSONB]) {
             (JsonKind::Array, _) => {}
             (JsonKind::Object, true) => {
@@ -138,6 +141,7 @@ pub(super) fn typed(
     match (kind(value), ty) {
         (JsonKind::Null, _) => Ok(Datum::Null),
         (JsonKind::Object, DataType::Row(row)) => {
+            // Fill the fields from the members of the same name.
             let mut values = match base {
                 Datum::Record(base) => base.values.clone(),
                 _ => vec![Datum::Null; row.fields.len()],
@@ -162,10 +166,10 @@ pub(super) fn typed(
             }
             Ok(Record::datum(row, values))
         }
-        (own, DataType::Row(_)) if own != JsonKind::String => {
+        (json_kind, DataType::Row(_)) if json_kind != JsonKind::String => {
             typed_object(value, ty, base, context)
         }
-        (own, DataType::Array(element)) if own != JsonKind::String => {
+        (json_kind, DataType::Array(element)) if json_kind != JsonKind::String => {
             // The first element determines the number of dimensions.
             let depth = value
                 .bytes()
@@ -177,6 +181,7 @@ pub(super) fn typed(
         (_, DataType::Json | DataType::Jsonb) => {
             cast(&Datum::text(value), &DataType::Unknown, ty, false, context)
         }
+        // Other values are converted from their text.
         _ => cast(
             &Datum::text(scalar_text(value)?.as_deref().unwrap_or(value)),
             &DataType::Unknown,

@@ -136,14 +136,16 @@ functions!(
         paths: &[Datum],
         context: &EvalContext<'_>,
     ) -> SetOutcome {
-        let (allowance, mut levels) = (Allowance::begin(), Vec::<(_, Vec<_>)>::new());
+        let allowance = Allowance::begin();
+        let mut levels = Vec::<(_, Vec<_>)>::new();
         for (at, pair) in paths.chunks_exact(2).enumerate() {
             if let Some(outer) = levels.get_mut(pair[1].get::<u32>()? as usize) {
                 outer.1.push(at);
             }
             levels.push((parse(pair[0].get()?)?, Vec::new()));
         }
-        let (mut row, mut rows) = (vec![Datum::Null; 1 + paths.len()], Vec::new());
+        let mut row = vec![Datum::Null; 1 + paths.len()];
+        let mut rows = Vec::new();
         row[0] = variables.clone();
         TableRun { levels, raises, allowance, context }.add(0, document, &mut row, &mut rows)?;
         Ok(Box::new(rows.into_iter().map(Ok)))
@@ -219,7 +221,8 @@ impl TableRun<'_> {
     ) -> Result<(), SqlError> {
         shardforge_base::stack::check()?;
         self.allowance.spend(1)?;
-        let ((path, nested), mut items) = (&self.levels[at], Vec::new());
+        let (path, nested) = &self.levels[at];
+        let mut items = Vec::new();
         let outcome = PathRun::new(path, root, row[0].get()?, Some(self.context)).all(&mut items);
         if outcome.is_err() {
             return if self.raises { outcome } else { caught(outcome).map(drop) };

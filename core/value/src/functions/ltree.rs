@@ -46,7 +46,8 @@ functions!(
     #[sql(15216 index(LTREE, LTREE) -> INT4, Immutable)]
     #[sql(15217 index(LTREE, LTREE, INT4) -> INT4, Immutable)]
     fn index(path: &Compound, part: &Compound, start: Option<i64>) -> Outcome {
-        let (all, start) = (labels(path), start.unwrap_or(0));
+        let all = labels(path);
+        let start = start.unwrap_or(0);
         let start = (if start < 0 { all.len() as i64 + start } else { start })
             .clamp(0, all.len() as i64) as usize;
         let rest = format!(".{}.", all[start..].join("."));
@@ -58,10 +59,10 @@ functions!(
     #[sql(15219 ltree_addtext(LTREE, TEXT) -> LTREE as "||", Immutable)]
     #[sql(15220 ltree_textadd(TEXT, LTREE) -> LTREE as "||", Immutable)]
     fn concat(both: &[Datum]) -> Outcome {
-        let texts = both.iter().filter_map(|own| {
-            if let Datum::Compound(path) = own { Some(path.text()) } else { own.as_str() }
+        let texts = both.iter().filter_map(|operand| {
+            if let Datum::Compound(path) = operand { Some(path.text()) } else { operand.as_str() }
         });
-        from_text(&Vec::from_iter(texts.filter(|own| !own.is_empty())).join("."))
+        from_text(&Vec::from_iter(texts.filter(|path_text| !path_text.is_empty())).join("."))
     }
 
     /// Returns the longest path that is a proper ancestor of all arguments.
@@ -80,7 +81,7 @@ functions!(
             let Some((_, ancestors)) = all.split_last() else { return Ok(Datum::Null) };
             let kept = common.get_or_insert_with(|| ancestors.to_vec());
             kept.truncate(
-                kept.iter().zip(ancestors).take_while(|(own, other)| own == other).count(),
+                kept.iter().zip(ancestors).take_while(|(label, other)| label == other).count(),
             );
         }
         common.map_or(Ok(Datum::Null), |all| from_text(&all.join(".")))
@@ -92,18 +93,20 @@ functions!(
     #[sql(15231 _ltq_extract_regex(LTREE_ARRAY, LQUERY) -> LTREE as "?~", Immutable)]
     #[sql(15232 _ltxtq_extract_exec(LTREE_ARRAY, LTXTQUERY) -> LTREE as "?@", Immutable)]
     fn first(function: &FunctionDef, paths: &Datum, others: &Datum) -> Outcome {
-        let (others, allowance) = (elements(others)?, Allowance::begin());
+        let others = elements(others)?;
+        let allowance = Allowance::begin();
         for (path, other) in
             elements(paths)?.iter().flat_map(|path| others.iter().map(move |other| (path, other)))
         {
-            let (own, other): (&Compound, &Compound) = (path.get()?, other.get()?);
-            allowance.spend(1 + own.text().len() as u64 / 256)?;
+            let tree_path: &Compound = path.get()?;
+            let other: &Compound = other.get()?;
+            allowance.spend(1 + tree_path.text().len() as u64 / 256)?;
             let holds = match other.oid {
                 oid::LTREE if function.operators[0].ends_with('>') => {
-                    is_ancestor(own.text(), other.text())
+                    is_ancestor(tree_path.text(), other.text())
                 }
-                oid::LTREE => is_ancestor(other.text(), own.text()),
-                _ => ltree::matches(own, other, &allowance)?, // a query
+                oid::LTREE => is_ancestor(other.text(), tree_path.text()),
+                _ => ltree::matches(tree_path, other, &allowance)?, // a query
             };
             if holds {
                 return Ok(path.clone());

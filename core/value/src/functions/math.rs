@@ -259,7 +259,8 @@ functions!(
 
     #[sql(1376 factorial(INT8) -> NUMERIC, Immutable)]
     fn factorial(count: i64) -> Outcome {
-        let (allowance, mut product) = (Allowance::begin(), Numeric::from(1i64));
+        let allowance = Allowance::begin();
+        let mut product = Numeric::from(1i64);
         if count < 0 {
             return Err(beyond("factorial of a negative number is undefined"));
         }
@@ -280,7 +281,9 @@ functions!(
             Datum::Float8(value) => Ok(Numeric::from_f64(*value)),
             _ => given.get::<&Numeric>().cloned(),
         };
-        let (value, first, last) = (number(value)?, number(first)?, number(last)?);
+        let value = number(value)?;
+        let first = number(first)?;
+        let last = number(last)?;
         let problems = [
             (count <= 0, "count must be greater than zero"),
             (
@@ -388,7 +391,9 @@ functions!(
         if !x.is_finite() || !y.is_finite() {
             return Ok(Datum::Numeric(Numeric::nan()));
         }
-        let (allowance, mut divisor, mut rest) = (Allowance::begin(), x.abs(), y.abs());
+        let allowance = Allowance::begin();
+        let mut divisor = x.abs();
+        let mut rest = y.abs();
         while !rest.is_zero() {
             allowance.spend(1)?;
             (rest, divisor) = (divisor.rem(&rest)?, rest);
@@ -454,7 +459,8 @@ fn sign_of(x: &Numeric) -> Numeric {
 
 /// The result is exact if it is 0, 0.5 or 1.
 fn sine_of_degrees(x: f64) -> f64 {
-    let (turn, half) = (x.rem_euclid(360.0), x.rem_euclid(180.0).abs());
+    let turn = x.rem_euclid(360.0);
+    let half = x.rem_euclid(180.0).abs();
     let acute = half.min(180.0 - half);
     let value = if acute == 30.0 { 0.5 } else { acute.to_radians().sin() };
     if turn <= 180.0 { value } else { -value }

@@ -46,9 +46,9 @@ functions!(
     #[sql(4247 multirange_overlaps_range(ANYMULTIRANGE, ANYRANGE) -> BOOL as "&&", Immutable)]
     #[sql(4248 multirange_overlaps_multirange(ANYMULTIRANGE, ANYMULTIRANGE) -> BOOL as "&&", Immutable)]
     fn overlaps(a: &Compound, b: &Compound) -> Outcome {
-        let (a, b) =
-            (RangeSet::within(a, &RangeValue::of(b)), RangeSet::within(b, &RangeValue::of(a)));
-        Ok(Datum::Bool(!a.intersection(&b).ranges.is_empty()))
+        let left = RangeSet::within(a, &RangeValue::of(b));
+        let right = RangeSet::within(b, &RangeValue::of(a));
+        Ok(Datum::Bool(!left.intersection(&right).ranges.is_empty()))
     }
 
     #[sql(4250 multirange_contains_range(ANYMULTIRANGE, ANYRANGE) -> BOOL as "@>", Immutable)]

@@ -53,8 +53,11 @@ functions!(
         {
             return Err(SqlError::unsupported("EEEE, RN or V for input"));
         }
-        let (mut number, mut before, mut after) = (String::new(), 0, 0);
-        let (mut negative, mut has_point) = (false, false);
+        let mut number = String::new();
+        let mut before = 0;
+        let mut after = 0;
+        let mut negative = false;
+        let mut has_point = false;
         for c in string.chars() {
             match c {
                 '0'..='9' if has_point && after < format.after => {
@@ -179,7 +182,10 @@ impl Format {
             sign: SignPlace::Default,
         };
         let mut sign_before = None;
-        let (mut rest, mut is_quoted) = (format, false);
+        let mut rest = format;
+        let mut is_quoted = false;
+
+        // Read the patterns from left to right, in any case. All other text, and quoted text, is literal.
         while let Some(first) = rest.chars().next() {
             let begins = |word: &str| {
                 !is_quoted
@@ -208,6 +214,8 @@ impl Format {
         sign_before: &mut Option<usize>,
     ) -> Result<(), SqlError> {
         let fail = |message: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+
+        // Count the digits before and after the point, and record the sign and the modes.
         match part {
             Part::Digit if self.has_point => self.after += 1,
             Part::Digit => self.before += 1,
@@ -236,6 +244,8 @@ impl Format {
             }
             _ => {} // prints itself
         }
+
+        // Refuse patterns that cannot be combined.
         if self.shift.is_some() && self.has_point {
             return fail("cannot use \"V\" and decimal point together");
         }
@@ -280,6 +290,7 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn new(format: &'a Format, number: &Numeric) -> Result<Self, SqlError> {
+        // Round to the digits of the format. A number that is too long is shown as `#` signs.
         let rounded = number.round(i32::try_from(format.after).unwrap_or(i32::MAX))?;
         let written = rounded.abs().to_string();
         let len = written.find('.').unwrap_or(written.len());
@@ -288,6 +299,8 @@ impl<'a> Writer<'a> {
             digits = vec![b'#'; format.before + format.after + 1];
             digits[format.before] = b'.';
         }
+
+        // Decide whether the number still needs a place for its sign.
         let (plus, minus) = format.has_own_sign();
         let negative = rounded.is_negative();
         let brackets = format.brackets && (negative || !format.fills);
@@ -295,10 +308,14 @@ impl<'a> Writer<'a> {
             true => minus,
             false => !negative && format.fills && format.sign == SignPlace::Default,
         };
+
+        // Compute the leading blanks, and the last digit that FM keeps.
         let blanks = format.before.saturating_sub(len);
         let last = (format.fills && format.has_point).then(|| last_shown(format, &digits, blanks));
         let places = format.before + format.after + usize::from(!sign_written && blanks == 0);
-        let (out, at, place) = (String::new(), 0, 0);
+        let out = String::new();
+        let at = 0;
+        let place = 0;
         Ok(Self {
             format,
             out,
@@ -355,6 +372,8 @@ impl<'a> Writer<'a> {
     fn digit(&mut self, part: &Part) {
         self.in_number = false;
         self.sign();
+
+        // A place before the first digit is a blank, or a zero from the first `0` of the format on.
         let shows_zero = self.format.zero_start.is_some_and(|start| start <= self.place);
         if self.place < self.blanks {
             if shows_zero {
@@ -381,6 +400,8 @@ impl<'a> Writer<'a> {
             }
             self.at += 1;
         }
+
+        // A trailing sign follows the last place of the number.
         let extra = usize::from(self.blanks != 0) + usize::from(self.format.has_point);
         if self.place + 1 == self.places + extra {
             self.closing_sign();
@@ -436,8 +457,8 @@ fn last_shown(format: &Format, digits: &[u8], blanks: usize) -> Option<usize> {
 }
 
 fn roman(mut value: usize) -> String {
-    let (mut out, values) =
-        (String::new(), [1_000, 900, 500, 400, 100, 90, 50, 40, 10, 9, 5, 4, 1]);
+    let mut out = String::new();
+    let values = [1_000, 900, 500, 400, 100, 90, 50, 40, 10, 9, 5, 4, 1];
     for (letters, worth) in "M CM D CD C XC L XL X IX V IV I".split(' ').zip(values) {
         out.extend(std::iter::repeat_n(letters, value / worth));
         value %= worth;

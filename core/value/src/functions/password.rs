@@ -81,7 +81,7 @@ fn bcrypt_setting(hash: &str) -> Option<(u32, [u8; 16])> {
         hash.get(4..7)?.strip_suffix('$').filter(|cost| !cost.starts_with('+'))?.parse().ok()?;
     let mut salt = 0u128;
     for (at, digit) in hash.get(7..29)?.bytes().enumerate() {
-        let value = BCRYPT_DIGITS.iter().position(|own| *own == digit)? as u128;
+        let value = BCRYPT_DIGITS.iter().position(|candidate| *candidate == digit)? as u128;
         salt |= value << 122 >> (6 * at);
     }
     (4..=31).contains(&cost).then_some((cost, salt.to_be_bytes()))
@@ -108,7 +108,8 @@ fn md5_crypt(password: &[u8], setting: &str) -> Outcome {
     let end = setting.find('$').unwrap_or(setting.len()).min(8);
     let shown = setting.get(..end).ok_or_else(|| invalid("invalid salt"))?;
     Allowance::begin().spend(2_000 + 64 * password.len() as u64)?;
-    let (salt, md5) = (shown.as_bytes(), |parts: &[&[u8]]| Md5::digest(parts.concat()).to_vec());
+    let salt = shown.as_bytes();
+    let md5 = |parts: &[&[u8]]| Md5::digest(parts.concat()).to_vec();
     let mut filler =
         Vec::from_iter(md5(&[password, salt, password]).into_iter().cycle().take(password.len()));
     let halves = (0..usize::BITS).map(|bit| password.len() >> bit).take_while(|rest| 0 < *rest);

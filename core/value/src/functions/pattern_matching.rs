@@ -97,10 +97,12 @@ functions!(
             let mut end = 0;
             let mut matches = Matches::starting_at(start);
             while let Some(found) = matches.next(search, string)? {
+                // Skip the matches before the nth one.
                 if 1 < left {
                     left -= 1;
                     continue;
                 }
+                // Copy the text before the match, then expand the replacement.
                 out.push_str(&string[end..found.start]);
                 end = found.end;
                 let whole = [Some(found.clone())];
@@ -249,7 +251,9 @@ functions!(
     /// `like_escape(pattern, escape)`: returns the same pattern of LIKE with the backslash as its escape character.
     #[sql(1637 like_escape(TEXT, TEXT) -> TEXT, Immutable)]
     fn like_escape(pattern: &str, escape: &str) -> Outcome {
-        let (escape, mut out, mut is_escaped) = (escape_character(escape)?, String::new(), false);
+        let escape = escape_character(escape)?;
+        let mut out = String::new();
+        let mut is_escaped = false;
         for c in pattern.chars() {
             let escapes = !is_escaped && Some(c) == escape;
             match c {
@@ -268,9 +272,14 @@ functions!(
     #[sql(1987 similar_to_escape(TEXT) -> TEXT, Immutable)]
     fn similar_to_escape(pattern: &str, escape: Option<&str>) -> Outcome {
         let escape = escape_character(escape.unwrap_or("\\"))?;
+
+        // The pattern must match the whole string.
         let mut out = String::from("^(?:");
+
+        // An escaped double quote begins or ends the group that `substring` returns.
         let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
-        let (mut is_escaped, mut in_class) = (false, false);
+        let mut is_escaped = false;
+        let mut in_class = false;
         for c in pattern.chars() {
             match c {
                 '"' if is_escaped && !in_class => {
@@ -403,8 +412,8 @@ fn captured(string: &str, groups: &[Option<Range<usize>>], first: usize) -> Vec<
 
 impl FromArguments<'_> for Flags {
     fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
-        let (letters, name) =
-            (arguments.take::<Option<&str>>()?.unwrap_or_default(), arguments.function.name);
+        let letters = arguments.take::<Option<&str>>()?.unwrap_or_default();
+        let name = arguments.function.name;
         if let Some(c) = letters.chars().find(|c| !"bcegimnpqstwx".contains(*c)) {
             let error = invalid(&format!("invalid regular expression option: \"{c}\""));
             let hint = "If you meant to use regexp_replace() with a start parameter, cast the fourth argument to integer explicitly.";

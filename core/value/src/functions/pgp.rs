@@ -61,7 +61,8 @@ functions!(
             }
         }
         check_size(out.len() + bytes.len() / 57 * 77)?;
-        let (lines, end) = (base64_lines(bytes, 76), if bytes.is_empty() { "" } else { "\n" });
+        let lines = base64_lines(bytes, 76);
+        let end = if bytes.is_empty() { "" } else { "\n" };
         text(format!("{out}\n{lines}{end}={}\n-----END PGP MESSAGE-----\n", checksum(bytes)))
     }
 
@@ -76,7 +77,8 @@ functions!(
 
     #[sql(15009 pgp_armor_headers(TEXT) -> RECORD {key: TEXT, value: TEXT}, Immutable)]
     fn armor_headers(armored: &str) -> SetOutcome {
-        let (allowance, mut rows) = (Allowance::begin(), Vec::new());
+        let allowance = Allowance::begin();
+        let mut rows = Vec::new();
         for line in sections(armored).ok_or_else(corrupt_armor)?.0.lines() {
             allowance.spend(4)?;
             let (key, value) = line.split_once(": ").ok_or_else(corrupt_armor)?;
@@ -92,8 +94,11 @@ functions!(
 ///
 /// 39000 for a wrong key, message or option, 54000 if the result is too large.
 pub fn pgp_convert(name: &str, args: &[Datum], rng: &mut SecretRng) -> Outcome {
-    let (data, key, mut rest) = (args[0].get::<&[u8]>()?, args[1].get()?, &args[2..]);
-    let (encrypts, mut next) = (name.contains("encrypt"), || rest.split_off_first()?.as_str());
+    let data = args[0].get::<&[u8]>()?;
+    let key = args[1].get()?;
+    let mut rest = &args[2..];
+    let encrypts = name.contains("encrypt");
+    let mut next = || rest.split_off_first()?.as_str();
     let secret = match name.starts_with("pgp_sym") {
         true => PgpSecret::Password(key),
         false => PgpSecret::Key(key, if encrypts { None } else { next().map(str::as_bytes) }),
@@ -126,10 +131,10 @@ fn header<'a>(part: &'a Datum, what: &str) -> Result<&'a str, SqlError> {
         .as_str()
         .ok_or_else(|| SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message()))?
     {
-        own if !own.is_ascii() => "non-ASCII characters",
-        own if own.contains(": ") && what == "key" => "\": \"",
-        own if own.contains('\n') => "newlines",
-        own => return Ok(own),
+        content if !content.is_ascii() => "non-ASCII characters",
+        content if content.contains(": ") && what == "key" => "\": \"",
+        content if content.contains('\n') => "newlines",
+        content => return Ok(content),
     };
     Err(invalid(&format!("header {what} must not contain {wrong}")))
 }
@@ -147,7 +152,9 @@ fn sections(armored: &str) -> Option<(&str, &str)> {
 /// Returns the CRC-24 in base64.
 fn checksum(bytes: &[u8]) -> String {
     shardforge_base::work::charge(bytes.len() as u64 / 16);
-    let shifted = |sum: u32| (0..8).fold(sum, |own, _| own << 1 ^ ((own >> 23) * 0x186_4cfb));
+    let shifted = |sum: u32| {
+        (0..8).fold(sum, |remainder, _| remainder << 1 ^ ((remainder >> 23) * 0x186_4cfb))
+    };
     let sum = bytes.iter().fold(0xb7_04ce, |sum, byte| shifted(sum ^ u32::from(*byte) << 16));
     base64_lines(&sum.to_be_bytes()[1..], 76)
 }

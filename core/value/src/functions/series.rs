@@ -40,7 +40,8 @@ functions!(
     #[sql(3259 generate_series(NUMERIC, NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
     #[sql(3260 generate_series(NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
     fn numerics(start: &Numeric, stop: &Numeric, step: Option<&Numeric>) -> SetOutcome {
-        let (start, stop) = (start.clone(), stop.clone());
+        let start = start.clone();
+        let stop = stop.clone();
         let step = step.cloned().unwrap_or_else(|| Numeric::from(1i64));
         for (number, name) in [(&start, "start value"), (&stop, "stop value"), (&step, "step size")]
         {
@@ -73,7 +74,8 @@ functions!(
         step: Interval,
         context: &EvalContext<'_>,
     ) -> SetOutcome {
-        let (start, stop) = (start.clone(), stop.clone());
+        let start = start.clone();
+        let stop = stop.clone();
         let zone = context.zone.clone();
         if step.span() == 0 {
             return Err(zero_step());

@@ -208,7 +208,8 @@ functions!(
         }
         let len = count_chars(string);
         let at = |position: i64| usize::try_from(position - 1).unwrap_or(0).min(len);
-        let (head, tail) = (at(start), at(start.saturating_add(count)));
+        let head = at(start);
+        let tail = at(start.saturating_add(count));
         let parts = [slice(string, 0, head), new, slice(string, tail, len)];
         check_size(parts.iter().map(|part| part.len()).sum())?;
         text(parts.concat())

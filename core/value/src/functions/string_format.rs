@@ -77,16 +77,19 @@ functions!(
                 out.push('%');
                 continue;
             }
+            // A specifier has the form `%[position$][-][width]type`.
             let position = take_position(&mut chars)?;
             let mut left_align = false;
             while chars.next_if_eq(&'-').is_some() {
                 left_align = true;
             }
+            // Without a position, an argument is the one after the last used argument.
             let mut argument = |position: Option<usize>| {
                 let at = position.unwrap_or(next_arg);
                 next_arg = at.saturating_add(1);
                 values.get(at - 1).ok_or_else(|| invalid("too few arguments for format()"))
             };
+            // With `*`, the width is an argument. A negative width aligns to the left.
             let width = if chars.next_if_eq(&'*').is_some() {
                 let given = argument(take_position(&mut chars)?)?;
                 let width = cast(given, &given.natural_type(), &DataType::Int4, true, context)?
@@ -100,6 +103,7 @@ functions!(
             check_size(width)?;
             let fail = |message: &str| invalid(message).hint("For a single \"%\" use \"%%\".");
             let kind = chars.next().ok_or_else(|| fail("unterminated format() type specifier"))?;
+            // Format the value, and pad it to the width.
             let datum = argument(position)?;
             let shown = match kind {
                 's' => shown(datum, context)?,
@@ -132,14 +136,17 @@ functions!(
     fn parse_ident(string: &str, is_strict: bool) -> Outcome {
         let fail = || invalid(&format!("string is not a valid identifier: \"{string}\""));
         let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
-        let (mut parts, mut rest) = (ArrayBuilder::default(), string.trim_ascii());
+        let mut parts = ArrayBuilder::default();
+        let mut rest = string.trim_ascii();
         loop {
+            // Measure a quoted identifier. A doubled quote continues it.
             let mut len = 0;
             while let Some(quoted) = rest[len..].strip_prefix('"') {
                 len += 2 + quoted
                     .find('"')
                     .ok_or_else(|| fail().detail("String has unclosed double quotes."))?;
             }
+            // An unquoted identifier is folded to lower case.
             let part = match len {
                 0 if rest.starts_with(is_letter) => {
                     len = rest
@@ -156,6 +163,7 @@ functions!(
                 _ => rest[1..len - 1].replace("\"\"", "\""),
             };
             parts.push(Datum::text(&part))?;
+            // A dot begins the next part. Other trailing text is an error only in strict mode.
             match rest[len..].trim_ascii().strip_prefix('.') {
                 Some(next) => rest = next.trim_ascii(),
                 None if is_strict && len < rest.len() => return Err(fail()),

@@ -17,14 +17,16 @@ functions!(
     fn nest(empty: &Datum, items: &[Datum]) -> Outcome {
         let Datum::Array(empty) = empty else { return Ok(Datum::Null) };
         let mut all = ArrayBuilder::default();
-        items.iter().try_for_each(|own| all.push(own.clone()))?;
+        items.iter().try_for_each(|element| all.push(element.clone()))?;
         Ok(all.into_array(empty.element.clone()))
     }
 
     /// Each change consists of the length of its path, the new part, and the path.
     #[sql(9214 assign(ANYELEMENT) -> ANYELEMENT, Immutable, lax, internal)]
     fn assign(old: &Datum, changes: &[Datum]) -> Outcome {
-        let (mut value, mut rest, allowance) = (old.clone(), changes, Allowance::begin());
+        let mut value = old.clone();
+        let mut rest = changes;
+        let allowance = Allowance::begin();
         while let [Datum::Int4(count), new, after @ ..] = rest {
             allowance.check(0)?;
             let (path, later) = after.split_at(*count as usize);
@@ -45,12 +47,14 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
     match path {
         [] => Ok(new.clone()),
         [Datum::Record(nulls), Datum::Int4(at), rest @ ..] => {
-            let mut values = if let Datum::Record(own) = old { own } else { nulls }.values.clone();
+            // A null record or array is replaced by the empty value from the path.
+            let mut values =
+                if let Datum::Record(record) = old { record } else { nulls }.values.clone();
             values[*at as usize] = with_part(&values[*at as usize], rest, new)?;
             Ok(Record::datum(&nulls.ty, values))
         }
         [Datum::Array(empty), Datum::Bool(is_slice), Datum::Int4(count), rest @ ..] => {
-            let array = if let Datum::Array(own) = old { own } else { empty };
+            let array = if let Datum::Array(old_array) = old { old_array } else { empty };
             match (*is_slice, new) {
                 (true, Datum::Null) => Ok(Datum::Array(array.clone())),
                 (true, _) => array.with_slice(rest.as_chunks::<2>().0, new.listed()),
@@ -79,6 +83,7 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
         }
         _ if limit::NESTING_MAX < path.len() => Err(too_many_dimensions()),
         _ => {
+            // The remaining paths are subscripts of `jsonb`.
             let text = with_member(1, old.as_str(), path, new.as_str().unwrap_or("null"))?;
             Ok(Datum::Json(canonical(&text)?.into()))
         }
@@ -91,8 +96,8 @@ fn with_coordinates(old: &Datum, at: &Datum, new: &Datum) -> Outcome {
         let message = "array subscript in assignment must not be null";
         return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
     };
-    let (Datum::Compound(own), false) = (old, new.is_null()) else { return Ok(old.clone()) };
-    usize::try_from(at).ok().and_then(|at| Figure::with_part(own, at, new)).ok_or_else(|| {
+    let (Datum::Compound(figure), false) = (old, new.is_null()) else { return Ok(old.clone()) };
+    usize::try_from(at).ok().and_then(|at| Figure::with_part(figure, at, new)).ok_or_else(|| {
         SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, "array subscript out of range")
     })
 }

@@ -147,7 +147,8 @@ functions!(
     #[sql(222 float8_accum(FLOAT8_ARRAY, FLOAT8) -> FLOAT8_ARRAY, Immutable)]
     fn add_float(state: &Array, value: f64) -> Outcome {
         let [before, sum, squares] = fields(state, |item| item.get::<f64>().ok())?;
-        let (count, sum) = (before + 1.0, sum + value);
+        let count = before + 1.0;
+        let sum = sum + value;
         let squares = squares + (value * count - sum).powi(2) / (count * before).max(1.0);
         Ok(Datum::array(DataType::Float8, [count, sum, squares].map(Datum::Float8).into()))
     }
@@ -165,7 +166,7 @@ functions!(
 
     #[sql(2806 float8_regr_accum(FLOAT8_ARRAY, FLOAT8, FLOAT8) -> FLOAT8_ARRAY, Immutable)]
     fn add_pair(state: &Array, y: f64, x: f64) -> Outcome {
-        let [of_x, of_y] = [x, y].map(|own| if own.is_finite() { 0.0 } else { f64::NAN });
+        let [of_x, of_y] = [x, y].map(|number| if number.is_finite() { 0.0 } else { f64::NAN });
         merged(floats(state)?, [1.0, x, of_x, y, of_y, of_x + of_y])
     }
 
@@ -196,12 +197,14 @@ fn merged<const N: usize>(one: [f64; N], other: [f64; N]) -> Outcome {
     let mut all = Vec::from_iter(one.iter().zip(&other).map(|(a, b)| a + b));
     if one[0] != 0.0 && other[0] != 0.0 {
         let distance = |at: usize| one[at] / one[0] - other[at] / other[0];
-        for (at, x, y) in [(2, 1, 1), (4, 3, 3), (5, 1, 3)].into_iter().filter(|own| own.0 < N) {
+        for (at, x, y) in
+            [(2, 1, 1), (4, 3, 3), (5, 1, 3)].into_iter().filter(|positions| positions.0 < N)
+        {
             all[at] += one[0] * other[0] * distance(x) * distance(y) / (one[0] + other[0]);
         }
     }
-    if all.iter().any(|own| own.is_infinite())
-        && one.iter().chain(&other).all(|own| own.is_finite())
+    if all.iter().any(|sum| sum.is_infinite())
+        && one.iter().chain(&other).all(|input| input.is_finite())
     {
         return Err(beyond("value out of range: overflow"));
     }

@@ -56,7 +56,8 @@ functions!(
     fn websearch_to_tsquery(configuration: TextConfiguration, text: &str) -> Outcome {
         check_length(text.len())?;
         let is_ignored = |c: char| is_space(c) || "!&|()<".contains(c);
-        let (mut query, mut rest) = (String::new(), text.trim_start_matches(is_ignored));
+        let mut query = String::new();
+        let mut rest = text.trim_start_matches(is_ignored);
         while !rest.is_empty() {
             if !query.is_empty() {
                 let after = after_or(rest);
@@ -82,7 +83,8 @@ functions!(
     #[sql(3624 setweight(TSVECTOR, INTERNAL_CHAR) -> TSVECTOR, Immutable)]
     #[sql(3320 setweight(TSVECTOR, INTERNAL_CHAR, TEXT_ARRAY) -> TSVECTOR, Immutable)]
     fn setweight(vector: &Compound, label: &str, only: Option<&Array>) -> Outcome {
-        let (weight, mut all) = (weight(label)?, lexemes(vector)?);
+        let weight = weight(label)?;
+        let mut all = lexemes(vector)?;
         let only =
             only.map(|array| BTreeSet::from_iter(array.items.iter().filter_map(Datum::as_str)));
         let chosen = all
@@ -148,19 +150,20 @@ functions!(
         kinds: Option<&str>,
     ) -> Outcome {
         check_length(document.len())?;
-        let (kinds, document) =
-            (json_kinds(kinds.unwrap_or("\"string\""))?, json::parse(document, "json")?);
-        let (mut open, mut texts) = (vec![(None, &document)], Vec::<(&str, &str)>::new());
+        let kinds = json_kinds(kinds.unwrap_or("\"string\""))?;
+        let document = json::parse(document, "json")?;
+        let mut open = vec![(None, &document)];
+        let mut texts = Vec::<(&str, &str)>::new();
         while let Some((key, value)) = open.pop() {
             texts.extend(key.map(|key| ("key", key)));
             match value {
                 Json::Null => {}
-                Json::Bool(own) => texts.push(("boolean", if *own { "true" } else { "false" })),
-                Json::Number(own) => texts.push(("numeric", own)),
-                Json::String(own) => texts.push(("string", own)),
+                Json::Bool(flag) => texts.push(("boolean", if *flag { "true" } else { "false" })),
+                Json::Number(number) => texts.push(("numeric", number)),
+                Json::String(string) => texts.push(("string", string)),
                 Json::Array(items) => open.extend(items.iter().rev().map(|item| (None, item))),
                 Json::Object(members) => {
-                    open.extend(members.iter().rev().map(|(key, own)| (Some(&**key), own)))
+                    open.extend(members.iter().rev().map(|(key, member)| (Some(&**key), member)))
                 }
             }
         }
@@ -173,7 +176,8 @@ functions!(
     fn ts_stat(rows: &Array, labels: Option<&str>) -> SetOutcome {
         let weights =
             BTreeSet::from_iter(labels.unwrap_or("").chars().filter_map(tsvector::weight));
-        let (mut counts, allowance) = (BTreeMap::<&str, [usize; 2]>::new(), Allowance::begin());
+        let mut counts = BTreeMap::<&str, [usize; 2]>::new();
+        let allowance = Allowance::begin();
         for row in rows_of(rows, &[oid::TSVECTOR], "ts_stat query must return one tsvector column")?
         {
             for (word, positions) in tsvector::entries(row[0].get()?, "") {
@@ -181,15 +185,15 @@ functions!(
                 let chosen = positions.iter().filter(|at| weights.contains(&(**at >> 14))).count();
                 let count = if weights.is_empty() { positions.len().max(1) } else { chosen };
                 if 0 < count {
-                    let own = counts.entry(word).or_default();
-                    *own = [own[0] + 1, own[1] + count];
+                    let totals = counts.entry(word).or_default();
+                    *totals = [totals[0] + 1, totals[1] + count];
                 }
             }
         }
         let all = counts
             .into_iter()
             .rev()
-            .map(|(word, own)| Ok(vec![Datum::text(word), int(own[0]), int(own[1])]));
+            .map(|(word, totals)| Ok(vec![Datum::text(word), int(totals[0]), int(totals[1])]));
         Ok(Box::new(Vec::from_iter(all).into_iter()))
     }
 
@@ -298,14 +302,13 @@ pub(super) fn rows_of<'a>(
     types: &[u32],
     message: &str,
 ) -> Result<Vec<&'a [Datum]>, SqlError> {
-    if !matches!(&rows.element, DataType::Row(own) if own.types().map(DataType::oid).eq(types.iter().copied()))
+    if !matches!(&rows.element, DataType::Row(row_type) if row_type.types().map(DataType::oid).eq(types.iter().copied()))
     {
         return Err(invalid(message));
     }
-    let all = rows
-        .items
-        .iter()
-        .filter_map(|row| if let Datum::Record(own) = row { Some(&own.values[..]) } else { None });
+    let all = rows.items.iter().filter_map(|row| {
+        if let Datum::Record(record) = row { Some(&record.values[..]) } else { None }
+    });
     Ok(all.filter(|row| !row.iter().any(Datum::is_null)).collect())
 }
 
@@ -345,7 +348,7 @@ fn json_kinds(flags: &str) -> Result<BTreeSet<&'static str>, SqlError> {
         };
         let found = ["string", "numeric", "boolean", "key", "all"]
             .into_iter()
-            .find(|own| own.eq_ignore_ascii_case(name));
+            .find(|known_kind| known_kind.eq_ignore_ascii_case(name));
         found.ok_or_else(|| wrong(&format!("wrong flag in flag array: \"{name}\"")))
     };
     match json::parse(flags, "json")? {

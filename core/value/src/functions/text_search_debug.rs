@@ -40,10 +40,14 @@ functions!(
     fn ts_debug(configuration: TextConfiguration, text: &str) -> SetOutcome {
         Ok(Box::new(owned_tokens(text)?.into_iter().map(move |(class, token)| {
             let [alias, description] = CLASSES[class as usize - 1].map(Datum::text);
-            let (all, word) = (configuration.dictionaries(class), token.get::<&str>()?);
-            let value = |own: &TextDictionary| object_value(oid::REGDICTIONARY, own.oid);
-            let (name, lexemes) =
-                all.iter().find_map(|own| Some((value(own), lexemes(own, word)?))).unzip();
+            let all = configuration.dictionaries(class);
+            let word = token.get::<&str>()?;
+            let value =
+                |dictionary: &TextDictionary| object_value(oid::REGDICTIONARY, dictionary.oid);
+            let (name, lexemes) = all
+                .iter()
+                .find_map(|dictionary| Some((value(dictionary), lexemes(dictionary, word)?)))
+                .unzip();
             let names = Datum::array(
                 DataType::compound(oid::REGDICTIONARY),
                 all.iter().map(value).collect(),
@@ -61,8 +65,11 @@ functions!(
 
     #[sql(3723 ts_lexize(REGDICTIONARY, TEXT) -> TEXT_ARRAY, Immutable)]
     fn ts_lexize(dictionary: &Datum, word: &str, context: &EvalContext<'_>) -> Outcome {
-        let name =
-            if let Datum::Compound(own) = dictionary { own.text() } else { dictionary.get()? };
+        let name = if let Datum::Compound(compound) = dictionary {
+            compound.text()
+        } else {
+            dictionary.get()?
+        };
         Allowance::begin().spend(word.len() as u64)?;
         Ok(lexemes(&TextDictionary::of(name, context)?, word).unwrap_or_default())
     }
@@ -84,8 +91,8 @@ functions!(
 fn lexemes(dictionary: &TextDictionary, word: &str) -> Option<Datum> {
     let lexeme = match dictionary.lexize(word) {
         Lexized::Unknown => return None,
-        Lexized::Filtered(own) => Some(own),
-        Lexized::Known(own) => own,
+        Lexized::Filtered(lexeme) => Some(lexeme),
+        Lexized::Known(lexeme) => lexeme,
     };
     Some(Datum::array(DataType::Text, Vec::from_iter(lexeme.as_deref().map(Datum::text))))
 }

@@ -79,7 +79,8 @@ struct Request {
 fn take_option<'a>(rest: &mut &'a str) -> Option<(&'a str, String)> {
     let (name, after) = rest.split_once('=')?;
     *rest = after.trim_start();
-    let (first, ends) = (rest.chars().next()?, |c: char| c == ',' || c.is_whitespace());
+    let first = rest.chars().next()?;
+    let ends = |c: char| c == ',' || c.is_whitespace();
     let value = take_quoted(rest, if first == '"' { '"' } else { '\'' }, ends)?;
     *rest = rest.trim_start_matches(ends);
     Some((name.trim().trim_matches('"'), value))
@@ -91,9 +92,12 @@ impl Request {
         query: &Compound,
         options: Option<&str>,
     ) -> Result<Self, SqlError> {
-        let (mut marks, mut numbers, mut shows_all) =
-            (["<b>", "</b>", " ... "].map(String::from), [15i32, 35, 3, 0], false);
-        let (options, allowance) = (options.unwrap_or_default(), Allowance::begin());
+        // Begin with the defaults of PostgreSQL, and apply each option.
+        let mut marks = ["<b>", "</b>", " ... "].map(String::from);
+        let mut numbers = [15i32, 35, 3, 0];
+        let mut shows_all = false;
+        let options = options.unwrap_or_default();
+        let allowance = Allowance::begin();
         let mut rest = options.trim_start_matches([' ', ',']);
         while !rest.is_empty() {
             allowance.spend(1)?;
@@ -104,8 +108,9 @@ impl Request {
                 )
             };
             let (name, value) = take_option(&mut rest).ok_or_else(wrong)?;
-            let among =
-                |names: &[&str]| names.iter().position(|own| own.eq_ignore_ascii_case(name));
+            let among = |names: &[&str]| {
+                names.iter().position(|known_name| known_name.eq_ignore_ascii_case(name))
+            };
             if let Some(at) = among(&["StartSel", "StopSel", "FragmentDelimiter"]) {
                 if i16::try_from(value.len()).is_err() {
                     return Err(invalid(&format!("value for \"{name}\" is too long")));
@@ -116,11 +121,13 @@ impl Request {
             } else if name.eq_ignore_ascii_case("HighlightAll") {
                 shows_all = ["1", "on", "true", "t", "y", "yes"]
                     .iter()
-                    .any(|own| own.eq_ignore_ascii_case(&value));
+                    .any(|spelling| spelling.eq_ignore_ascii_case(&value));
             } else {
                 return Err(invalid(&format!("unrecognized headline parameter: \"{name}\"")));
             }
         }
+
+        // The numbers are MinWords, MaxWords, ShortWord and MaxFragments. HighlightAll skips their checks.
         match numbers {
             _ if shows_all => {}
             [least, most, ..] if most <= least => {
@@ -132,7 +139,7 @@ impl Request {
             _ => {} // valid
         }
         let [words_min, words_max, short_bytes, fragments_max] =
-            numbers.map(|own| own.max(0) as usize);
+            numbers.map(|number| number.max(0) as usize);
         Ok(Self {
             configuration,
             query: parsed(query)?,
@@ -151,9 +158,9 @@ impl Request {
         shardforge_base::stack::check()?;
         match value {
             Json::Null => out.push_str("null"),
-            Json::Bool(own) => out.push_str(&own.to_string()),
-            Json::Number(own) => out.push_str(own),
-            Json::String(own) => json::quote(out, &self.headline(own)?),
+            Json::Bool(flag) => out.push_str(&flag.to_string()),
+            Json::Number(number) => out.push_str(number),
+            Json::String(string) => json::quote(out, &self.headline(string)?),
             Json::Array(items) => {
                 out.push('[');
                 for (at, item) in items.iter().enumerate() {
@@ -178,6 +185,8 @@ impl Request {
 
     fn headline(&self, text: &str) -> Result<String, SqlError> {
         let document = Document::new(self, text)?;
+
+        // Choose the parts: the whole document, the best cover of the query, or several fragments.
         let mut parts = match self.fragments_max {
             0 if self.shows_all => Vec::from_iter(Some(0..document.tokens.len())),
             0 => {
@@ -185,20 +194,25 @@ impl Request {
                     .covers()?
                     .into_iter()
                     .map(|cover| (document.fitted(&cover), cover.end));
-                let best = all.rev().max_by_key(|(own, end)| {
-                    (*end <= own.end, document.hits(own), document.is_edge(own.end - 1))
+                let best = all.rev().max_by_key(|(part, end)| {
+                    (*end <= part.end, document.hits(part), document.is_edge(part.end - 1))
                 });
-                Vec::from_iter(best.map(|(own, _)| own))
+                Vec::from_iter(best.map(|(part, _)| part))
             }
             _ => document.fragments()?,
         };
+
+        // Without a match, show the start of the document.
         if parts.is_empty() {
             parts.push(0..document.end_after(0, self.words_min));
         }
-        let ([open, close, between], mut out) = (&self.marks, String::new());
+
+        // Write the parts with the words of the query marked. A delimiter stands where tokens are left out.
+        let [open, close, between] = &self.marks;
+        let mut out = String::new();
         for (at, part) in parts.iter().enumerate() {
             if 0 < at
-                && document.tokens[parts[at - 1].end..part.start].iter().any(|own| !own.is_copy)
+                && document.tokens[parts[at - 1].end..part.start].iter().any(|token| !token.is_copy)
             {
                 out.push_str(between);
             }
@@ -249,37 +263,44 @@ fn within(places: &[usize], range: Range<usize>) -> &[usize] {
 impl<'a> Document<'a> {
     fn new(request: &'a Request, text: &'a str) -> Result<Self, SqlError> {
         check_length(text.len())?;
-        let (nodes, mut all, mut position) =
-            (Vec::from_iter(request.query.iter().flat_map(TextQuery::nodes)), Vec::new(), 0);
+        let nodes = Vec::from_iter(request.query.iter().flat_map(TextQuery::nodes));
+        let mut all = Vec::new();
+        let mut position = 0;
         request.allowance.spend(4 + nodes.len() as u64 / 16)?;
+
+        // Split the text into tokens. A token gets a copy for each further operand of the query that it matches.
         for (class, text) in
-            tokens(text)?.into_iter().filter(|(_, own)| own.len() <= WORD_BYTES_MAX)
+            tokens(text)?.into_iter().filter(|(_, token_text)| token_text.len() <= WORD_BYTES_MAX)
         {
             let found = request.configuration.lexeme(class, text);
             position = POSITION.min(position + u16::from(found.is_some()));
-            let (lexeme, before) = (found.flatten(), all.len());
+            let lexeme = found.flatten();
+            let before = all.len();
             let mut operands = nodes
                 .iter()
                 .copied()
-                .filter(|node| lexeme.as_ref().is_some_and(|own| node.names(own)));
+                .filter(|node| lexeme.as_ref().is_some_and(|word| node.names(word)));
             all.push(Token { class, text, position, operand: operands.next(), is_copy: false });
-            all.extend(operands.map(|own| Token {
+            all.extend(operands.map(|operand| Token {
                 class,
                 text,
                 position,
-                operand: Some(own),
+                operand: Some(operand),
                 is_copy: true,
             }));
             request.allowance.spend((all.len() - before + nodes.len() / 16) as u64)?;
         }
-        let is_word = |own: &Token<'_>| !matches!(own.class, Blank | Tag) && !has_parts(own.class);
-        let is_hit = |own: &Token<'_>| own.operand.is_some() && !own.is_copy;
-        let is_edge = |own: &Token<'_>| {
+
+        // List the words, the hits, and the tokens at which a part may begin or end.
+        let is_word =
+            |token: &Token<'_>| !matches!(token.class, Blank | Tag) && !has_parts(token.class);
+        let is_hit = |token: &Token<'_>| token.operand.is_some() && !token.is_copy;
+        let is_edge = |token: &Token<'_>| {
             let is_sign = matches!(
-                own.class,
+                token.class,
                 Scientific | Version | Decimal | Signed | Unsigned | Protocol | Entity
             );
-            is_hit(own) || is_word(own) && !is_sign && request.short_bytes < own.text.len()
+            is_hit(token) || is_word(token) && !is_sign && request.short_bytes < token.text.len()
         };
         let places = |test: &dyn Fn(&Token<'_>) -> bool| {
             Vec::from_iter((0..all.len()).filter(|at| test(&all[*at])))
@@ -326,21 +347,22 @@ impl<'a> Document<'a> {
             return Ok(Vec::new());
         };
         let longest = (words_max * 10).max(100).saturating_mul(1.max(*fragments_max));
-        let (named, mut all) = (
-            Vec::from_iter((0..self.tokens.len()).filter(|at| self.tokens[*at].operand.is_some())),
-            Vec::new(),
-        );
+        let named =
+            Vec::from_iter((0..self.tokens.len()).filter(|at| self.tokens[*at].operand.is_some()));
+        let mut all = Vec::new();
         for &first in &named {
             let near = within(&named, first..longest.saturating_add(first));
             for (count, last) in near.iter().enumerate() {
                 let lookup = |node: &TextQuery| {
                     allowance.spend(1 + count as u64 / 16)?;
                     let part = near[..=count].iter().map(|at| &self.tokens[*at]);
-                    let own = Vec::from_iter(
-                        part.filter(|own| own.operand.is_some_and(|own| std::ptr::eq(own, node)))
-                            .map(|own| own.position),
+                    let positions = Vec::from_iter(
+                        part.filter(|token| {
+                            token.operand.is_some_and(|operand| std::ptr::eq(operand, node))
+                        })
+                        .map(|token| token.position),
                     );
-                    Ok(if own.is_empty() { Vec::new() } else { vec![own] })
+                    Ok(if positions.is_empty() { Vec::new() } else { vec![positions] })
                 };
                 if query.holds(&lookup, allowance)? {
                     all.push(first..last + 1);
@@ -354,8 +376,8 @@ impl<'a> Document<'a> {
     /// Cuts or extends a cover to the length of a headline.
     fn fitted(&self, cover: &Range<usize>) -> Range<usize> {
         let Request { words_min, words_max, .. } = *self.request;
-        let (shortest, longest) =
-            (self.end_after(cover.start, words_min), self.end_after(cover.start, words_max));
+        let shortest = self.end_after(cover.start, words_min);
+        let longest = self.end_after(cover.start, words_max);
         if words_max <= self.words(cover) {
             let last = longest.min(cover.end - 1);
             let least = self.start_before(last + 1, words_max - words_min);
@@ -404,22 +426,23 @@ impl<'a> Document<'a> {
     /// Returns the best pieces that do not overlap, extended at both ends, in the order of the document.
     fn fragments(&self) -> Result<Vec<Range<usize>>, SqlError> {
         let mut chosen: Vec<Range<usize>> = Vec::new();
-        for (own, _, words) in self.pieces()? {
-            let at = chosen.partition_point(|earlier| earlier.end <= own.start);
+        for (piece, _, words) in self.pieces()? {
+            let at = chosen.partition_point(|earlier| earlier.end <= piece.start);
             let free = chosen[..at].last().map_or(0, |earlier| earlier.end)
                 ..chosen.get(at).map_or(self.tokens.len(), |later| later.start);
-            if free.end < own.end || chosen.len() == self.request.fragments_max {
+            if free.end < piece.end || chosen.len() == self.request.fragments_max {
                 continue;
             }
             self.request.allowance.spend(chosen.len() as u64 / 64)?;
             let spare = self.request.words_max.saturating_sub(words);
-            let first = self.start_before(own.start, spare / 2).max(free.start);
-            let start = within(&self.edges, first..own.start).first().map_or(own.start, |at| *at);
+            let first = self.start_before(piece.start, spare / 2).max(free.start);
+            let start =
+                within(&self.edges, first..piece.start).first().map_or(piece.start, |at| *at);
             let last =
-                self.end_after(own.end, spare - self.words(&(start..own.start))).min(free.end);
+                self.end_after(piece.end, spare - self.words(&(start..piece.start))).min(free.end);
             chosen.insert(
                 at,
-                start..within(&self.edges, own.end..last).last().map_or(own.end, |at| at + 1),
+                start..within(&self.edges, piece.end..last).last().map_or(piece.end, |at| at + 1),
             );
         }
         Ok(chosen)

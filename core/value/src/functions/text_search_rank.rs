@@ -68,6 +68,8 @@ functions!(
         let Some(query) = parsed(query)?.filter(|_| !vector.items(0).is_empty()) else {
             return Ok(Datum::Float4(0.0));
         };
+
+        // Collect the occurrences of the query's words, in the order of their positions.
         let mut found = BTreeSet::new();
         for node in query.nodes() {
             for (word, positions) in node.entries(vector) {
@@ -84,14 +86,19 @@ functions!(
         let matches = |first: usize, last: usize| {
             let lookup = |node: &TextQuery| {
                 allowance.spend(1 + (last - first) as u64 / 4)?;
-                let own = found[first..=last]
+                let occurrences = found[first..=last]
                     .iter()
                     .filter(|(_, at, word)| node.names(word) && node.accepts(*at));
-                Ok(own.map(|(at, ..)| vec![*at]).collect())
+                Ok(occurrences.map(|(at, ..)| vec![*at]).collect())
             };
             query.holds(&lookup, &allowance)
         };
-        let (mut start, mut end, mut rank, mut middles) = (0, 0, 0.0, Vec::new());
+
+        // Find each cover: move its end forward until the query matches, then find the latest start that still matches.
+        let mut start = 0;
+        let mut end = 0;
+        let mut rank = 0.0;
+        let mut middles = Vec::new();
         while end < found.len() {
             let last = end;
             end += 1;
@@ -102,6 +109,7 @@ functions!(
             while !matches(first, last)? {
                 first -= 1;
             }
+            // A cover adds the harmonic mean of its weights, divided by one plus the number of other words within it.
             let inverse: f64 = found[first..=last]
                 .iter()
                 .map(|(_, at, _)| 1.0 / f64::from(weights[usize::from(at >> 14)]))
@@ -113,8 +121,11 @@ functions!(
             middles.push(f64::from(found[first].0 + found[last].0) / 2.0);
             (start, end) = (first + 1, first + 1);
         }
+
+        // Normalize the rank as the flags request. `spread` is derived from the distances between the covers.
         let gaps = middles.windows(2).map(|pair| pair[1] - pair[0]).filter(|gap| 0.0 < *gap);
-        let (nearness, flags) = (gaps.map(f64::recip).sum::<f64>(), flags.unwrap_or(0));
+        let nearness = gaps.map(f64::recip).sum::<f64>();
+        let flags = flags.unwrap_or(0);
         let spread = if 0.0 < nearness { middles.len() as f64 / nearness } else { 1.0 };
         let rank = divisors(vector, flags, f64::ln, spread).fold(rank, |rank: f64, by| rank / by);
         Ok(Datum::Float4(if flags & 32 == 0 { rank } else { rank / (rank + 1.0) } as f32))
@@ -123,7 +134,8 @@ functions!(
 
 /// Ranks one lexeme. Its heaviest occurrence counts fully, and the n-th of the others with 1 / n².
 fn frequency(positions: &[u16], weight: &dyn Fn(u16) -> f32) -> f64 {
-    let (mut sum, mut heaviest) = (0.0, (-1.0, 0.0));
+    let mut sum = 0.0;
+    let mut heaviest = (-1.0, 0.0);
     for (at, position) in (if positions.is_empty() { &[0] } else { positions }).iter().enumerate() {
         let term = weight(*position) / (at + 1).pow(2) as f32;
         sum += term;
@@ -141,14 +153,16 @@ fn proximity(
     allowance: &Allowance,
 ) -> Result<f32, SqlError> {
     let mut rank = None;
-    for (at, word) in
-        words.iter().enumerate().flat_map(|(at, all)| all.iter().map(move |own| (at, own)))
+    for (at, word) in words
+        .iter()
+        .enumerate()
+        .flat_map(|(at, all)| all.iter().map(move |positions| (at, positions)))
     {
         for other in words[..at].iter().filter_map(|all| all.last()) {
             allowance.spend(1 + (word.len() * other.len() / 4) as u64)?;
-            let [own, others] =
+            let [word_positions, others] =
                 [word, other].map(|all| if all.is_empty() { &[POSITION][..] } else { &all[..] });
-            for (a, b) in own.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
+            for (a, b) in word_positions.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
                 let nearness = match (a & POSITION).abs_diff(b & POSITION) {
                     0 if !word.is_empty() && !other.is_empty() => continue,
                     0 | 101.. => 1e-30,

@@ -19,8 +19,8 @@ functions!(
     #[sql(3691 tsq_mcontains(TSQUERY, TSQUERY) -> BOOL as "@>", Immutable)]
     fn contains(outer: &Compound, inner: &Compound) -> Outcome {
         let both = [parsed(outer)?, parsed(inner)?];
-        let [outer, inner] = both.each_ref().map(|own| {
-            BTreeSet::from_iter(own.iter().flat_map(TextQuery::nodes).filter_map(TextQuery::word))
+        let [outer, inner] = both.each_ref().map(|query| {
+            BTreeSet::from_iter(query.iter().flat_map(TextQuery::nodes).filter_map(TextQuery::word))
         });
         Ok(Datum::Bool(inner.is_subset(&outer)))
     }
@@ -33,32 +33,39 @@ functions!(
     #[sql(3673 querytree(TSQUERY) -> TEXT, Immutable)]
     fn querytree(query: &Compound) -> Outcome {
         let Some(query) = parsed(query)? else { return text("") };
-        text(without_negations(&query).map_or("T".to_owned(), |own| own.text(0)))
+        text(
+            without_negations(&query)
+                .map_or("T".to_owned(), |positive_query| positive_query.text(0)),
+        )
     }
 
     #[sql(3685 ts_rewrite(TSQUERY, TEXT) -> TSQUERY, Volatile, bind(BindHook::QueryRows))]
     fn rewrite_by_rows(query: &Datum, rows: &Array) -> Outcome {
-        let (mut query, allowance) = (query.clone(), Allowance::begin());
+        let mut query = query.clone();
+        let allowance = Allowance::begin();
         for row in
             rows_of(rows, &[oid::TSQUERY; 2], "ts_rewrite query must return two tsquery columns")?
         {
             allowance.spend((query.size_bytes() + row[0].size_bytes()) as u64 / 4)?;
             query = ts_rewrite(query.get()?, row[0].get()?, row[1].get()?)?;
         }
-        Ok(tsquery::datum(parsed(query.get()?)?.map(|own| Node::of(&own, false).sorted().query())))
+        Ok(tsquery::datum(
+            parsed(query.get()?)?.map(|query| Node::of(&query, false).sorted().query()),
+        ))
     }
 
     #[sql(3684 ts_rewrite(TSQUERY, TSQUERY, TSQUERY) -> TSQUERY, Immutable)]
     fn ts_rewrite(query: &Compound, target: &Compound, substitute: &Compound) -> Outcome {
-        let (Some(own), Some(target), new) = (parsed(query)?, parsed(target)?, parsed(substitute)?)
+        let (Some(source_query), Some(target), new) =
+            (parsed(query)?, parsed(target)?, parsed(substitute)?)
         else {
             return parsed(query).map(tsquery::datum);
         };
         // Each node can become a copy of the substitute.
         Allowance::begin()
-            .spend((own.nodes().len() * (16 + substitute.text().len()) / 4) as u64)?;
+            .spend((source_query.nodes().len() * (16 + substitute.text().len()) / 4) as u64)?;
         let new = new.as_ref().map(|new| Node::of(new, true));
-        let tree = Node::of(&own, false)
+        let tree = Node::of(&source_query, false)
             .sorted()
             .rewritten(&Node::of(&target, false).sorted(), new.as_ref())?;
         tsquery::parse(&tree.map(|tree| tree.query().text(0)).unwrap_or_default(), None)
@@ -112,10 +119,10 @@ impl<'a> Node<'a> {
         let mut operands = Vec::new();
         for part in parts.iter().rev() {
             match Self::of(part, is_substitute) {
-                own if !is_substitute && own.operator == operator && own.commutes() => {
-                    operands.extend(own.operands)
+                child if !is_substitute && child.operator == operator && child.commutes() => {
+                    operands.extend(child.operands)
                 }
-                own => operands.push(own),
+                child => operands.push(child),
             }
         }
         Self { source, operator, operands, number, is_substitute }
@@ -128,7 +135,7 @@ impl<'a> Node<'a> {
     /// The order that PostgreSQL gives the operands in a result. It ignores weights.
     fn order(&self, other: &Self) -> Ordering {
         let mut pairs =
-            self.operands.iter().zip(&other.operands).map(|(own, other)| own.order(other));
+            self.operands.iter().zip(&other.operands).map(|(operand, other)| operand.order(other));
         (other.operator, other.operands.len())
             .cmp(&(self.operator, self.operands.len()))
             .then_with(|| pairs.find(|order| order.is_ne()).unwrap_or(Ordering::Equal))
@@ -154,11 +161,10 @@ impl<'a> Node<'a> {
             return Ok(Some(self));
         } else if self.commutes() && self.operator == target.operator {
             let mut wanted = target.operands.iter().peekable();
-            let kept = Vec::from_iter(
-                self.operands
-                    .iter()
-                    .filter(|own| wanted.next_if(|next| own.order(next).is_eq()).is_none()),
-            );
+            let kept =
+                Vec::from_iter(self.operands.iter().filter(|operand| {
+                    wanted.next_if(|next| operand.order(next).is_eq()).is_none()
+                }));
             if wanted.next().is_none() {
                 self.operands = kept.into_iter().chain(new).cloned().collect();
                 self = self.sorted();

@@ -31,19 +31,22 @@ functions!(
     #[sql(2947 txid_snapshot_xip(TXID_SNAPSHOT) -> INT8, Immutable)]
     #[sql(5064 pg_snapshot_xip(PG_SNAPSHOT) -> XID8, Immutable)]
     fn running(value: &Compound, function: &FunctionDef) -> SetOutcome {
-        let (all, returns) = (Vec::from_iter(snapshot::numbers(value).skip(2)), function.returns);
-        column(all.into_iter().map(move |own| transaction_datum(own, returns)))
+        let all = Vec::from_iter(snapshot::numbers(value).skip(2));
+        let returns = function.returns;
+        column(all.into_iter().map(move |number| transaction_datum(number, returns)))
     }
 
     #[sql(2948 txid_visible_in_snapshot(INT8, TXID_SNAPSHOT) -> BOOL, Immutable)]
     #[sql(5065 pg_visible_in_snapshot(XID8, PG_SNAPSHOT) -> BOOL, Immutable)]
     fn is_visible(number: &Datum, value: &Compound) -> Outcome {
         let number = match number {
-            Datum::Compound(own) => position::of(own),
+            Datum::Compound(xid) => position::of(xid),
             other => other.get::<i64>()?.cast_unsigned(),
         };
         let mut all = snapshot::numbers(value).map(i64::cast_unsigned);
-        Ok(Datum::Bool(Some(number) < all.nth(1) && all.all(|own| own != number)))
+        Ok(Datum::Bool(
+            Some(number) < all.nth(1) && all.all(|running_number| running_number != number),
+        ))
     }
 
     #[sql(5096 xid8cmp(XID8, XID8) -> INT4, Immutable)]

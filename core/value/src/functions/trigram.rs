@@ -24,8 +24,8 @@ const SIMILAR_WHOLE_WORD: Threshold = Threshold("pg_trgm.strict_word_similarity_
 impl Threshold {
     /// Returns the value in the session, or 22023 if it is not between 0 and 1.
     pub(crate) fn value(self, context: &EvalContext<'_>) -> Result<f64, SqlError> {
-        let (Self(name, default), setting) =
-            (self, by_id(FunctionId(3294)).expect("current_setting is declared"));
+        let Self(name, default) = self;
+        let setting = by_id(FunctionId(3294)).expect("current_setting is declared");
         let set = context
             .catalog
             .map(|_| call(setting, &[Datum::text(name), Datum::Bool(true)], context))
@@ -70,8 +70,8 @@ functions!(
             }
         };
         let shown = |code: [i8; 3]| match code.map(i8::cast_unsigned) {
-            own if own.iter().all(|byte| *byte == b' ' || byte.is_ascii_alphanumeric()) => {
-                Datum::text(&String::from_utf8_lossy(&own))
+            bytes if bytes.iter().all(|byte| *byte == b' ' || byte.is_ascii_alphanumeric()) => {
+                Datum::text(&String::from_utf8_lossy(&bytes))
             }
             [a, b, c] => Datum::text(&format!("0x{a:02x}{b:02x}{c:02x}")),
         };
@@ -87,7 +87,8 @@ functions!(
     #[sql(14405 set_limit(FLOAT4) -> FLOAT4, Volatile)]
     fn set_limit(limit: f64, context: &EvalContext<'_>) -> Outcome {
         const SET_CONFIG: u32 = 2078;
-        let (name, limit) = (SIMILAR.0, limit as f32);
+        let name = SIMILAR.0;
+        let limit = limit as f32;
         if !(0.0..=1.0).contains(&limit) {
             return Err(invalid(&format!(
                 "{limit} is outside the valid range for parameter \"{name}\" (0 .. 1)"
@@ -156,7 +157,8 @@ pub(crate) fn each_trigram(text: &str) -> Vec<[char; 3]> {
 }
 
 fn share(left: &str, right: &str) -> Result<f32, SqlError> {
-    let (a, b) = (trigrams(left)?, trigrams(right)?);
+    let a = trigrams(left)?;
+    let b = trigrams(right)?;
     Ok(a.intersection(&b).count() as f32 / a.union(&b).count().max(1) as f32)
 }
 
@@ -165,10 +167,15 @@ fn share(left: &str, right: &str) -> Result<f32, SqlError> {
 fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, SqlError> {
     let (word, within) =
         if function.name.contains("commutator") { (right, left) } else { (left, right) };
-    let (wanted, all, allowance) = (trigrams(word)?, trigram_list(within)?, Allowance::begin());
-    let (is_strict, mut start, mut best) = (function.name.starts_with("strict"), 0, 0.0f32);
-    let is_wanted = Vec::from_iter(all.iter().map(|own| wanted.contains(own)));
-    let (mut places, mut is_repeated) = (BTreeMap::new(), vec![false; all.len()]);
+    let wanted = trigrams(word)?;
+    let all = trigram_list(within)?;
+    let allowance = Allowance::begin();
+    let is_strict = function.name.starts_with("strict");
+    let mut start = 0;
+    let mut best = 0.0f32;
+    let is_wanted = Vec::from_iter(all.iter().map(|trigram| wanted.contains(trigram)));
+    let mut places = BTreeMap::new();
+    let mut is_repeated = vec![false; all.len()];
     for (end, trigram) in all.iter().enumerate() {
         if let Some(earlier) = places.insert(trigram, end) {
             is_repeated[earlier] = true;
@@ -177,7 +184,9 @@ fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, Sq
             continue;
         }
         allowance.spend((end - start) as u64 / 32)?;
-        let (mut common, mut union, mut most) = (0, wanted.len(), (0.0, start));
+        let mut common = 0;
+        let mut union = wanted.len();
+        let mut most = (0.0, start);
         for first in (start..=end).rev() {
             common += usize::from(!is_repeated[first] && is_wanted[first]);
             union += usize::from(!is_repeated[first] && !is_wanted[first]);

@@ -17,7 +17,7 @@ fn limit(value: Option<i64>) -> Outcome {
 fn below_domain([attribute, ty]: [&Datum; 2], names: [&str; 2], wanted: &DataType) -> Outcome {
     let field = |row: &Datum, name: &str, ty: &DataType| {
         let Datum::Record(row) = row else { return None };
-        let at = row.ty.fields.iter().position(|own| own.0 == name && own.1 == *ty)?;
+        let at = row.ty.fields.iter().position(|field| field.0 == name && field.1 == *ty)?;
         row.values.get(at).cloned()
     };
     let found =

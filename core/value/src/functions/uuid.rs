@@ -58,10 +58,8 @@ functions!(
     /// RFC 9562, with the fraction of the millisecond in the twelve bits after the version.
     #[sql(6429 uuidv7() -> UUID, Volatile)]
     fn uuid_v7(context: &EvalContext<'_>) -> Outcome {
-        let (millis, micros) = (
-            context.clock_time.div_euclid(1_000) + EPOCH_MILLIS,
-            context.clock_time.rem_euclid(1_000),
-        );
+        let millis = context.clock_time.div_euclid(1_000) + EPOCH_MILLIS;
+        let micros = context.clock_time.rem_euclid(1_000);
         let high = (millis << 16 | 0x7000 | (micros * 4_096 / 1_000)) as u128;
         Ok(Datum::Uuid(high << 64 | u128::from(context.random_bits()? >> 2 | 1 << 63)))
     }

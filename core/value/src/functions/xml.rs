@@ -106,9 +106,11 @@ functions!(
             _ if name.eq_ignore_ascii_case("xml") => {
                 ("42601", format!("target name cannot be \"{name}\""))
             }
-            Some(Some(own)) if own.contains("?>") => ("2200T", "cannot contain \"?>\"".into()),
-            Some(Some(own)) => {
-                return datum(&format!("<?{name} {}?>", own.trim_start_matches(' ')));
+            Some(Some(instruction_text)) if instruction_text.contains("?>") => {
+                ("2200T", "cannot contain \"?>\"".into())
+            }
+            Some(Some(instruction_text)) => {
+                return datum(&format!("<?{name} {}?>", instruction_text.trim_start_matches(' ')));
             }
             Some(None) => return Ok(Datum::Null),
             None => return datum(&format!("<?{name}?>")),
@@ -120,7 +122,7 @@ functions!(
     /// An empty `word` stands for STANDALONE NO VALUE.
     #[sql(9676 xmlroot(XML, TEXT, TEXT) -> XML, Immutable, lax, internal)]
     fn root(value: Option<&Compound>, version: Option<&str>, word: Option<&str>) -> Outcome {
-        let Some(old) = value.map(|own| DeclaredXml::of(own.text())) else {
+        let Some(old) = value.map(|document| DeclaredXml::of(document.text())) else {
             return Ok(Datum::Null);
         };
         let standalone = word.or(old.standalone).filter(|word| !word.is_empty());
@@ -172,8 +174,10 @@ functions!(
             ));
         }
         let path = XPath::parse(path, &prefixes(pairs)?, Allowance::begin())?;
-        let (tree, mut items) = (parse(document.text())?, ArrayBuilder::default());
-        let (run, is_test) = (XPathRun::new(&tree, 0), function.returns == oid::BOOL);
+        let tree = parse(document.text())?;
+        let mut items = ArrayBuilder::default();
+        let run = XPathRun::new(&tree, 0);
+        let is_test = function.returns == oid::BOOL;
         match run.value(&path)? {
             XPathValue::Nodes(nodes) if is_test => return Ok(Datum::Bool(!nodes.is_empty())),
             _ if is_test => return Ok(Datum::Bool(true)),
@@ -183,9 +187,8 @@ functions!(
                     items.push(datum(&tree.markup(at)?)?)?;
                 }
             }
-            XPathValue::Number(own) => {
-                items.push(datum(&shown(&Datum::Float8(own), &EvalContext::new(context.zone))?)?)?
-            }
+            XPathValue::Number(number) => items
+                .push(datum(&shown(&Datum::Float8(number), &EvalContext::new(context.zone))?)?)?,
             other => items.push(datum(&escaped(&run.string(&other)))?)?,
         }
         Ok(items.into_array(DataType::compound(oid::XML)))
@@ -200,12 +203,14 @@ functions!(
         columns: &[Datum],
     ) -> SetOutcome {
         let Some(document) = document else { return Ok(Box::new(std::iter::empty())) };
-        let (prefixes, allowance) = (prefixes(Some(pairs))?, Allowance::begin());
+        let prefixes = prefixes(Some(pairs))?;
+        let allowance = Allowance::begin();
         let read = |path: &Datum, what: &str| match path.as_str() {
             Some(path) => XPath::parse(path, &prefixes, allowance),
             None => Err(error("22004", &format!("{what} filter expression must not be null"))),
         };
-        let (rows, mut paths) = (read(path, "row")?, Vec::new());
+        let rows = read(path, "row")?;
+        let mut paths = Vec::new();
         for pair in columns.chunks_exact(2) {
             let mode = pair[0].get::<&str>()?.to_owned();
             paths.push(if mode == "ordinality" {
@@ -220,7 +225,7 @@ functions!(
         };
         Ok(Box::new(nodes.into_iter().zip(1..).map(move |(node, number)| {
             let run = XPathRun::new(&tree, node);
-            let value = |own: &Option<(String, XPath)>| match own {
+            let value = |column_path: &Option<(String, XPath)>| match column_path {
                 Some((mode, path)) => column(&tree, &run, path, mode),
                 None => Ok(int(number)),
             };
@@ -247,7 +252,7 @@ fn mapped(value: &Datum, escapes: bool, context: &EvalContext<'_>) -> Result<Str
             array
                 .items
                 .iter()
-                .try_for_each(|own| write_element(&mut out, "element", own, context))?;
+                .try_for_each(|element| write_element(&mut out, "element", element, context))?;
             out
         }
         Datum::Bool(value) => value.to_string(),
@@ -304,7 +309,7 @@ fn column(tree: &XmlTree, run: &XPathRun<'_>, path: &XPath, mode: &str) -> Outco
             return Err(error("21000", "more than one value returned by column XPath expression"));
         }
         (XPathValue::Truth(value), "number") => u8::from(value).to_string(),
-        (XPathValue::Text(own), "xml") => escaped(&own),
+        (XPathValue::Text(string), "xml") => escaped(&string),
         (other, _) => run.string(&other),
     };
     check_size(found.len()).and_then(|()| text(found))

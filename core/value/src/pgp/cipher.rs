@@ -30,7 +30,8 @@ fn feedback<C: BlockEncrypt + KeyInit>(
     data: &mut [u8],
     encrypts: bool,
 ) -> Option<()> {
-    let (cipher, mut state) = (C::new_from_slice(key).ok()?, initial.to_vec());
+    let cipher = C::new_from_slice(key).ok()?;
+    let mut state = initial.to_vec();
     state.resize(C::block_size(), 0);
     for block in data.chunks_mut(state.len()) {
         cipher.encrypt_block(state.as_mut_slice().into());
@@ -74,7 +75,8 @@ impl PgpCipher {
 
     /// Reads the code of a cipher and a string-to-key specifier, and derives the key.
     pub(super) fn derived(input: &mut PacketInput<'_>, password: &[u8]) -> Result<Self, SqlError> {
-        let (code, mode) = (input.byte()?, input.byte()?);
+        let code = input.byte()?;
+        let mode = input.byte()?;
         let digest = match input.byte()? {
             1 => stretched::<md5::Md5>,
             2 => stretched::<sha1::Sha1>,

@@ -52,7 +52,8 @@ pub(crate) fn key_id(bytes: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
 
 impl PgpKey {
     pub(super) fn read(bytes: &[u8]) -> Result<Self, SqlError> {
-        let (mut has_main, mut found) = (false, Vec::new());
+        let mut has_main = false;
+        let mut found = Vec::new();
         for (kind, body) in packets(bytes)? {
             match kind {
                 tag::SECRET_KEY | tag::PUBLIC_KEY if std::mem::replace(&mut has_main, true) => {
@@ -70,7 +71,7 @@ impl PgpKey {
     fn subkey(body: &[u8]) -> Result<Option<Self>, SqlError> {
         let mut input = PacketInput(body);
         let (algorithm, count) = match *input.take(6)? {
-            [4, .., own @ (1 | 2)] => (own, 1),
+            [4, .., code @ (1 | 2)] => (code, 1),
             [4, .., ELGAMAL] => (ELGAMAL, 2),
             [4, .., 3 | 17] => return Ok(None),
             [4, ..] => return Err(failure("Unknown public-key encryption algorithm")),

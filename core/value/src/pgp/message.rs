@@ -28,12 +28,14 @@ fn session(
     options: &PgpOptions,
     rng: &mut SecretRng,
 ) -> Result<(Vec<u8>, PgpCipher), SqlError> {
-    let own = PgpCipher::new(options.cipher, |len| random(len, rng))?;
+    let data_cipher = PgpCipher::new(options.cipher, |len| random(len, rng))?;
     let password = match secret {
-        PgpSecret::Key(key, _) => return Ok((PgpKey::read(key)?.seal(&own, rng)?, own)),
+        PgpSecret::Key(key, _) => {
+            return Ok((PgpKey::read(key)?.seal(&data_cipher, rng)?, data_cipher));
+        }
         PgpSecret::Password(password) => password,
     };
-    let code = options.key_cipher.filter(|_| options.has_session_key).unwrap_or(own.code);
+    let code = options.key_cipher.filter(|_| options.has_session_key).unwrap_or(data_cipher.code);
     let mut body = vec![4, code, options.key_mode, options.key_digest];
     body.extend(random(if options.key_mode == 0 { 0 } else { 8 }, rng));
     if options.key_mode == 3 {
@@ -42,11 +44,11 @@ fn session(
     }
     let derived = PgpCipher::derived(&mut PacketInput(&body[1..]), password)?;
     if options.has_session_key {
-        body.extend(derived.convert(&[], &own.to_bytes(), true)?);
+        body.extend(derived.convert(&[], &data_cipher.to_bytes(), true)?);
     }
     Ok((
         packet(tag::PASSWORD_SESSION, &[&body]),
-        if options.has_session_key { own } else { derived },
+        if options.has_session_key { data_cipher } else { derived },
     ))
 }
 
@@ -84,6 +86,7 @@ pub(crate) fn decrypt(
     secret: PgpSecret<'_>,
     is_text: bool,
 ) -> Result<Vec<u8>, SqlError> {
+    // The first packet provides the key of the message, by a secret key or a password.
     let [first, second] = <[_; 2]>::try_from(packets(message)?).map_err(|_| corrupt())?;
     let cipher = match (first.0, &first.1[..], secret) {
         (tag::KEY_SESSION, body, PgpSecret::Key(key, password)) => {
@@ -98,12 +101,14 @@ pub(crate) fn decrypt(
         }
         _ => return Err(corrupt()),
     };
+
+    // Decrypt the second packet. A protected one ends with a digest, which must match.
     let len = cipher.block_len + 2;
     let plain = match (second.0, &second.1[..]) {
         (tag::PROTECTED, [1, body @ ..]) => {
             let all = cipher.convert(&[], body, false)?;
             verified(&all, true)
-                .and_then(|own| own.strip_suffix(DIGEST_HEADER))
+                .and_then(|content_with_header| content_with_header.strip_suffix(DIGEST_HEADER))
                 .ok_or_else(corrupt)?
                 .to_vec()
         }
@@ -112,6 +117,8 @@ pub(crate) fn decrypt(
         }
         _ => return Err(corrupt()),
     };
+
+    // The random prefix repeats its last two bytes. A difference indicates a wrong key or damaged data.
     let (prefix, inner) = plain.split_at_checked(len).ok_or_else(corrupt)?;
     let data = content(inner, is_text, true);
     if prefix[len - 4..len - 2] == prefix[len - 2..] { data } else { Err(corrupt()) }

@@ -35,6 +35,7 @@ impl PgpOptions {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
+        // Algorithms are stored as their numbers in OpenPGP.
         let cipher = || match value {
             "3des" => Ok(2),
             "cast5" => Ok(3),
@@ -49,11 +50,12 @@ impl PgpOptions {
             ("s2k-cipher-algo", _) => self.key_cipher = Some(cipher()?),
             ("s2k-digest-algo", _) => {
                 let codes = [("md5", 1), ("sha1", 2), ("sha256", 8), ("sha384", 9), ("sha512", 10)];
-                let found = codes.into_iter().find(|own| own.0 == value);
+                let found = codes.into_iter().find(|digest| digest.0 == value);
                 self.key_digest = found.ok_or_else(|| failure("Unsupported digest algorithm"))?.1;
             }
             ("s2k-mode", Ok(mode @ (0 | 1 | 3))) => self.key_mode = mode as u8,
             ("s2k-count", Ok(count @ 1_024..=65_011_712)) => {
+                // The count is stored in one byte. Choose the smallest code that hashes at least that many bytes.
                 self.key_count = (0..=255).find(|code| count <= hashed_bytes(*code));
             }
             ("compress-algo", Ok(code @ ..3)) => self.compression = code as u8,

@@ -80,7 +80,8 @@ impl<'a> PacketInput<'a> {
 
 /// Returns the kind and the body of each packet, except for markers.
 pub(super) fn packets(bytes: &[u8]) -> Result<Vec<(u8, Vec<u8>)>, SqlError> {
-    let (mut input, mut all) = (PacketInput(bytes), Vec::new());
+    let mut input = PacketInput(bytes);
+    let mut all = Vec::new();
     while !input.0.is_empty() {
         all.push(match input.byte()? {
             head if head < 0x80 || all.len() == PACKETS_MAX => return Err(corrupt()),
@@ -98,7 +99,8 @@ pub(super) fn packets(bytes: &[u8]) -> Result<Vec<(u8, Vec<u8>)>, SqlError> {
 
 /// Returns a packet whose body consists of some parts.
 pub(super) fn packet(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let (mut out, body) = (vec![0xc0 | kind], parts.concat());
+    let mut out = vec![0xc0 | kind];
+    let body = parts.concat();
     match body.len() as u32 {
         len @ ..192 => out.push(len as u8),
         len @ 192..8_384 => out.extend((len as u16 - 192 + 0xc000).to_be_bytes()),

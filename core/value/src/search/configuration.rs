@@ -54,22 +54,23 @@ impl DataType {
     /// Whether it is `regconfig` or `regdictionary`.
     #[inline]
     pub fn names_search_objects(&self) -> bool {
-        matches!(self, Self::Compound(own) if matches!(own.oid, REGCONFIG | REGDICTIONARY))
+        matches!(self, Self::Compound(compound_type) if matches!(compound_type.oid, REGCONFIG | REGDICTIONARY))
     }
 }
 
 /// Returns the OIDs and names of the built-in objects of the type `regconfig` or `regdictionary`.
 pub fn built_in_objects(ty: u32) -> impl Iterator<Item = (u32, String)> {
-    TextDictionary::built_in().filter_map(move |own| match ty {
-        REGCONFIG => Some((own.configuration()?, own.language.to_owned())),
-        _ => Some((own.oid, own.name())),
+    TextDictionary::built_in().filter_map(move |dictionary| match ty {
+        REGCONFIG => Some((dictionary.configuration()?, dictionary.language.to_owned())),
+        _ => Some((dictionary.oid, dictionary.name())),
     })
 }
 
 /// Returns the value of one of these types for an OID.
 pub fn object_value(ty: u32, oid: u32) -> Datum {
-    let name =
-        built_in_objects(ty).find(|own| own.0 == oid).map_or_else(|| oid.to_string(), |own| own.1);
+    let name = built_in_objects(ty)
+        .find(|object| object.0 == oid)
+        .map_or_else(|| oid.to_string(), |object| object.1);
     Compound::datum(ty, vec![Datum::text(&name)])
 }
 
@@ -84,7 +85,7 @@ pub fn object_oid(ty: u32, text: &str) -> Result<u32, SqlError> {
     let plain = if plain.ends_with(".unaccent") { "unaccent" } else { plain.as_str() };
     text.parse()
         .ok()
-        .or_else(|| Some(built_in_objects(ty).find(|own| own.1 == plain)?.0))
+        .or_else(|| Some(built_in_objects(ty).find(|object| object.1 == plain)?.0))
         .ok_or_else(|| missing_object(ty, text))
 }
 
@@ -107,8 +108,8 @@ pub(crate) enum TextConfiguration {
 impl TextConfiguration {
     /// Returns the configuration for a `regconfig`. One of a user needs the catalog.
     pub(crate) fn of(value: &Compound, context: &EvalContext<'_>) -> Result<Self, SqlError> {
-        match TextDictionary::built_in().find(|own| own.language == value.text()) {
-            Some(own) => Ok(Self::BuiltIn(own)),
+        match TextDictionary::built_in().find(|dictionary| dictionary.language == value.text()) {
+            Some(dictionary) => Ok(Self::BuiltIn(dictionary)),
             None => context
                 .catalog()?
                 .text_mapping(object_oid(REGCONFIG, value.text())?)
@@ -119,7 +120,9 @@ impl TextConfiguration {
     /// Returns the dictionaries for a class of tokens.
     pub(crate) fn dictionaries(&self, class: TokenClass) -> &[TextDictionary] {
         match self {
-            Self::BuiltIn(own) => own.for_class(class as u8).map_or(&[][..], std::slice::from_ref),
+            Self::BuiltIn(dictionary) => {
+                dictionary.for_class(class as u8).map_or(&[][..], std::slice::from_ref)
+            }
             Self::Defined(all) => all.get(&(class as u8)).map_or(&[][..], Vec::as_slice),
         }
     }

@@ -107,7 +107,7 @@ impl TextDictionary {
     pub(crate) fn of(text: &str, context: &EvalContext<'_>) -> Result<Self, SqlError> {
         let oid = object_oid(REGDICTIONARY, text)?;
         Self::built_in()
-            .find(|own| own.oid == oid)
+            .find(|dictionary| dictionary.oid == oid)
             .map_or_else(|| context.catalog()?.text_dictionary(oid), Ok)
     }
 
@@ -123,25 +123,27 @@ impl TextDictionary {
             SNOWBALL => ("Snowball", Some("Language")),
             _ => ("Unaccent", Some("Rules")),
         };
+
+        // Apply the options. Only the built-in stop words, stemmers and rules are available.
         let mut new = Self { oid, template, ..Self::PLAIN };
         for (at, (name, value)) in options.iter().enumerate() {
             let no_file = || {
                 SqlError::unsupported(format!("the file \"{value}\" for a text search dictionary"))
             };
             match (template, name.as_str()) {
-                _ if options[..at].iter().any(|own| own.0 == *name) => {
+                _ if options[..at].iter().any(|earlier_option| earlier_option.0 == *name) => {
                     return Err(invalid(format!("multiple {name} parameters")));
                 }
                 (SIMPLE | SNOWBALL, "stopwords") => {
                     new.stop_words = STOP_WORDS
                         .keys()
                         .copied()
-                        .find(|own| *own == value.as_str())
+                        .find(|list_name| *list_name == value.as_str())
                         .ok_or_else(no_file)?
                 }
                 (SIMPLE, "accept") => new.accepts = parse_bool(value)?,
                 (SNOWBALL, "language") => {
-                    let found = LANGUAGES.iter().find(|own| own.0.eq_ignore_ascii_case(value)).ok_or_else(|| {
+                    let found = LANGUAGES.iter().find(|language| language.0.eq_ignore_ascii_case(value)).ok_or_else(|| {
                         SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("no Snowball stemmer available for language \"{value}\" and encoding \"UTF8\""))
                     })?;
                     (new.language, new.algorithm) = (found.0, Some(found.1));
@@ -151,6 +153,8 @@ impl TextDictionary {
                 _ => return Err(invalid(format!("unrecognized {kind} parameter: \"{name}\""))),
             }
         }
+
+        // The templates `snowball` and `unaccent` each need one option.
         needed
             .filter(|_| new.language == "simple")
             .map_or(Ok(new), |name| Err(invalid(format!("missing {name} parameter"))))
@@ -169,8 +173,8 @@ impl TextDictionary {
             ("rules", self.template == UNACCENT),
         ];
         all.into_iter()
-            .filter(|own| own.1)
-            .map(|own| (own.0.to_owned(), self.language.to_owned()))
+            .filter(|option| option.1)
+            .map(|option| (option.0.to_owned(), self.language.to_owned()))
             .collect()
     }
 

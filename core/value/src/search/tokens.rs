@@ -30,7 +30,8 @@ use TokenClass::*;
 
 /// Returns all tokens of a text. Fails with 54001 if too many of them begin like a long token of another kind.
 pub(crate) fn tokens(text: &str) -> Result<Vec<(TokenClass, &str)>, SqlError> {
-    let (mut scanner, allowance) = (Scanner { text, ..Scanner::default() }, Allowance::begin());
+    let mut scanner = Scanner { text, ..Scanner::default() };
+    let allowance = Allowance::begin();
     while let Some(first) = scanner.at(scanner.start) {
         scanner.next_token(first);
         let reads = scanner.reads.replace(scanner.reads.get() % READS_PER_UNIT);
@@ -175,7 +176,8 @@ impl Scanner<'_> {
             return None;
         }
         let label = |at| self.some(at, |c| c.is_ascii_alphanumeric());
-        let (mut end, mut host) = (label(start)?, None);
+        let mut end = label(start)?;
+        let mut host = None;
         while let Some(later) = self.sign(end, ".-_").and_then(label) {
             let domain = self.text[end..later].strip_prefix('.');
             if domain.is_some_and(|name| {
@@ -315,7 +317,7 @@ impl Scanner<'_> {
         let name = &self.text[at..end];
         if ["script", "style"]
             .iter()
-            .any(|own| own.eq_ignore_ascii_case(name.trim_start_matches('/')))
+            .any(|tag_name| tag_name.eq_ignore_ascii_case(name.trim_start_matches('/')))
         {
             self.is_in_code = !name.starts_with('/');
         }

@@ -23,7 +23,8 @@ fn top_key(key: &str) -> Term {
 }
 
 fn scalars(value: &Json<'_>, path: u64) -> Vec<Term> {
-    let (mut open, mut terms) = (vec![(value, path)], Vec::new());
+    let mut open = vec![(value, path)];
+    let mut terms = Vec::new();
     while let Some((value, path)) = open.pop() {
         match value {
             Json::Array(items) => open.extend(items.iter().map(|item| (item, path))),

@@ -50,7 +50,8 @@ pub(super) fn query(operator: &str, value: &Datum) -> TermQuery {
         return TermQuery::EVERYTHING;
     }
     let levels = (0..u64::BITS / LEVEL_BITS).filter_map(|level| {
-        let ([low, high], longest) = (ends?, u64::MAX >> (u64::BITS - LEVEL_BITS * (level + 1)));
+        let [low, high] = ends?;
+        let longest = u64::MAX >> (u64::BITS - LEVEL_BITS * (level + 1));
         let (first, last) = match operator {
             "@>" => (high.saturating_sub(longest), low),
             "<@" => (low, high),

@@ -60,15 +60,16 @@ pub(super) fn trigram_query(
 ) -> Option<TermQuery> {
     if operator.starts_with('%') {
         // The similarity is at most the share of these trigrams that the key has.
-        let (terms, share) =
-            (trigrams(value), if operator == "%" { SIMILAR } else { SIMILAR_WORD });
+        let terms = trigrams(value);
+        let share = if operator == "%" { SIMILAR } else { SIMILAR_WORD };
         let share = share.value(context).ok().filter(|share| 0.0 < *share)? as f32;
         return Some(TermQuery::at_least(
             ((terms.len() as f32 * share) as usize).max(1),
             terms.into_iter().map(TermQuery::of),
         ));
     }
-    let (mut rest, mut text) = (value.chars(), String::new());
+    let mut rest = value.chars();
+    let mut text = String::new();
     while let Some(next) = rest.next() {
         text.push(match next {
             '%' | '_' => WILDCARD,
@@ -77,6 +78,6 @@ pub(super) fn trigram_query(
         });
     }
     let certain: BTreeSet<_> =
-        each_trigram(&text).into_iter().filter(|own| !own.contains(&WILDCARD)).collect();
+        each_trigram(&text).into_iter().filter(|trigram| !trigram.contains(&WILDCARD)).collect();
     Some(TermQuery::all(certain.into_iter().rev().map(trigram).map(TermQuery::of)))
 }

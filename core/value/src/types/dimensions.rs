@@ -164,7 +164,8 @@ impl Array {
         bounds: &[[Datum; 2]],
         new: &[Datum],
     ) -> Result<Datum, SqlError> {
-        let (old, part) = (self.ends(), self.assigned_ends(bounds)?);
+        let old = self.ends();
+        let part = self.assigned_ends(bounds)?;
         let all = match (old.as_slice(), part.as_slice()) {
             ([], _) => part.clone(),
             ([a], [b]) => vec![[a[0].min(b[0]), a[1].max(b[1])]],
@@ -176,8 +177,11 @@ impl Array {
         if new.len() < element_count(&lengths(&part)) {
             return Err(wrong_subscript("source array too small"));
         }
-        let mut items =
-            vec![Datum::Null; old.first().map_or(0, |own| (own[0] - all[0][0]) as usize)];
+        let mut items = vec![
+            Datum::Null;
+            old.first()
+                .map_or(0, |old_bounds| (old_bounds[0] - all[0][0]) as usize)
+        ];
         items.extend_from_slice(&self.items);
         items.resize(element_count(&shape), Datum::Null);
         places(&all, &part).into_iter().zip(new).for_each(|(at, new)| items[at] = new.clone());
@@ -187,7 +191,7 @@ impl Array {
             self.element.clone(),
             items,
             &shape,
-            &Vec::from_iter(all.iter().map(|own| own[0] as i32)),
+            &Vec::from_iter(all.iter().map(|dimension_bounds| dimension_bounds[0] as i32)),
         )
     }
 
@@ -202,7 +206,10 @@ impl Array {
             return Err(wrong_subscript(WRONG_COUNT));
         }
         let end = |at: usize, side: usize| {
-            bounds.get(at).and_then(|own| own[side].as_i64()).or(old.get(at).map(|own| own[side]))
+            bounds
+                .get(at)
+                .and_then(|given_bounds| given_bounds[side].as_i64())
+                .or(old.get(at).map(|old_bounds| old_bounds[side]))
         };
         let both = |at: usize| {
             match (end(at, 0), end(at, 1)) {
@@ -223,7 +230,7 @@ _ => Err(wrong_subscript("array slice subscript must provide both boundaries").d
                 at * len
                     + usize::try_from(subscript.as_i64()? - i64::from(lows.next().unwrap_or(base)))
                         .ok()
-                        .filter(|own| own < len)?,
+                        .filter(|offset| offset < len)?,
             )
         })?;
         (shape.len() == subscripts.len()).then_some(at)
@@ -234,9 +241,10 @@ _ => Err(wrong_subscript("array slice subscript must provide both boundaries").d
         let all = self.ends();
         let mut part = all.clone();
         for (at, (low, high)) in lows.iter().zip(highs).enumerate() {
-            let (low, high) = (low.as_i64()?, high.as_i64()?);
-            if let Some(own) = part.get_mut(at) {
-                *own = [own[0].max(low), own[1].min(high)];
+            let low = low.as_i64()?;
+            let high = high.as_i64()?;
+            if let Some(dimension_bounds) = part.get_mut(at) {
+                *dimension_bounds = [dimension_bounds[0].max(low), dimension_bounds[1].min(high)];
             }
         }
         let places = if all.len() < lows.len() { Vec::new() } else { places(&all, &part) };
@@ -256,7 +264,9 @@ fn places(all: &[[i64; 2]], part: &[[i64; 2]]) -> Vec<usize> {
         let len = (last - first + 1) as usize;
         outer
             .into_iter()
-            .flat_map(|at| (low..=high).map(move |own| at * len + (own - first) as usize))
+            .flat_map(|at| {
+                (low..=high).map(move |subscript| at * len + (subscript - first) as usize)
+            })
             .collect()
     })
 }
@@ -336,7 +346,7 @@ pub(crate) fn accumulated(ty: &DataType, values: Vec<Datum>) -> Result<Datum, Sq
                 "cannot accumulate null arrays",
             ));
         }
-        if values.first().is_some_and(|own| own.listed().is_empty()) {
+        if values.first().is_some_and(|first_array| first_array.listed().is_empty()) {
             return Err(wrong_subscript("cannot accumulate empty arrays"));
         }
     }

@@ -43,7 +43,8 @@ impl Datum {
     /// Like [`Self::as_str`], but includes the padding.
     #[inline]
     pub(crate) fn padded(&self) -> Option<Cow<'_, str>> {
-        let (text, blanks) = (self.as_str()?, self.blanks());
+        let text = self.as_str()?;
+        let blanks = self.blanks();
         if blanks == 0 {
             return Some(text.into());
         }

@@ -25,21 +25,24 @@ pub struct TimePrecision(pub u8);
 
 impl TimePrecision {
     fn new(digits: Option<i64>, span: Option<usize>) -> Self {
-        Self(digits.map_or(7, |own| own.clamp(0, 6) as u8) | span.map_or(0, |at| at as u8 + 1) << 3)
+        Self(
+            digits.map_or(7, |digits| digits.clamp(0, 6) as u8)
+                | span.map_or(0, |at| at as u8 + 1) << 3,
+        )
     }
 
     /// Reads the modifiers in the name of a type: the digits or -1, and perhaps the first and the last field.
     pub fn of_modifiers(modifiers: &[i64]) -> Option<Self> {
         let (digits, fields) = modifiers.split_first()?;
-        let span = SPANS.iter().position(|own| own.map(|at| at as i64) == fields);
+        let span = SPANS.iter().position(|span| span.map(|at| at as i64) == fields);
         (fields.is_empty() || span.is_some())
             .then(|| Self::new((0 <= *digits).then_some(*digits), span))
     }
 
     /// Reads a value of `atttypmod` that is not negative.
     pub fn of_typmod(typmod: i32) -> Self {
-        let span = SPANS.iter().position(|own| mask(*own) == typmod & !0xffff);
-        Self::new(Some(i64::from(typmod & 0xffff)).filter(|own| *own != 0xffff), span)
+        let span = SPANS.iter().position(|span| mask(*span) == typmod & !0xffff);
+        Self::new(Some(i64::from(typmod & 0xffff)).filter(|digits| *digits != 0xffff), span)
     }
 
     /// Returns `atttypmod` for a type with this precision.
@@ -54,7 +57,7 @@ impl TimePrecision {
 
     /// Returns the number of fractional digits, if the type has one.
     pub fn digits(self) -> Option<u8> {
-        Some(self.0 & 7).filter(|own| *own < 7)
+        Some(self.0 & 7).filter(|digits| *digits < 7)
     }
 
     fn span(self) -> Option<[usize; 2]> {
@@ -63,12 +66,12 @@ impl TimePrecision {
 
     /// Returns the names of the first and the last field.
     pub fn fields(self) -> Option<[&'static str; 2]> {
-        self.span().map(|own| own.map(|at| FIELDS[at].0))
+        self.span().map(|span| span.map(|at| FIELDS[at].0))
     }
 
     /// Returns what follows the first word in the name of the type.
     pub fn suffix(self) -> String {
-        let digits = self.digits().map(|own| format!("({own})")).unwrap_or_default();
+        let digits = self.digits().map(|digits| format!("({digits})")).unwrap_or_default();
         match self.fields() {
             Some([first, last]) if first == last => format!(" {last}{digits}"),
             Some([first, last]) => format!(" {first} to {last}{digits}"),
@@ -98,11 +101,12 @@ impl TimePrecision {
     ) -> Option<Result<Datum, SqlError>> {
         let fields = self.fields().filter(|_| *ty == DataType::Interval)?;
         Some(
-            parse_interval_as(text, format, Some(fields)).map(|own| Datum::Interval(self.cut(own))),
+            parse_interval_as(text, format, Some(fields))
+                .map(|interval| Datum::Interval(self.cut(interval))),
         )
     }
 }
 
 fn mask([first, last]: [usize; 2]) -> i32 {
-    FIELDS[first..=last].iter().map(|own| 1 << own.1).sum()
+    FIELDS[first..=last].iter().map(|field| 1 << field.1).sum()
 }

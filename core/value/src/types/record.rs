@@ -58,7 +58,7 @@ impl TypeRules {
 
     /// Returns the rules of each field, or an empty list if no field has any.
     pub fn of_fields(all: impl Iterator<Item = Self> + Clone) -> Vec<Self> {
-        if all.clone().any(|own| own != Self::default()) { all.collect() } else { Vec::new() }
+        if all.clone().any(|field| field != Self::default()) { all.collect() } else { Vec::new() }
     }
 }
 
@@ -69,7 +69,7 @@ impl DataType {
     /// Whether it is or contains a row type that passes a test.
     pub fn has_row(&self, test: &dyn Fn(&RowType) -> bool) -> bool {
         match self {
-            Self::Row(row) => test(row) || row.types().any(|own| own.has_row(test)),
+            Self::Row(row) => test(row) || row.types().any(|field_type| field_type.has_row(test)),
             Self::Array(element) => element.has_row(test),
             _ => false, // has no fields
         }
@@ -96,7 +96,7 @@ impl DataType {
         match self {
             Self::Row(row) => row.oid != 0 && row.restricts_fields(),
             Self::Array(element) => element.has_field_rules(),
-            Self::Range(own) => own.domain.is_some(),
+            Self::Range(range) => range.domain.is_some(),
             _ => false, // has no fields
         }
     }
@@ -135,10 +135,13 @@ impl RowType {
     /// Returns the position that a field has had in an earlier version of this type, or `None` if it is new.
     pub(crate) fn earlier_position(&self, at: usize, earlier: &Self) -> Option<usize> {
         work::charge(self.fields.len() as u64 / 8);
-        let find = |ty: &Self, name: &str| ty.fields.iter().position(|own| own.0 == name);
+        let find = |ty: &Self, name: &str| ty.fields.iter().position(|field| field.0 == name);
         let is_renamed = || {
             self.gaps == earlier.gaps
-                && earlier.fields.get(at).is_some_and(|own| find(self, &own.0).is_none())
+                && earlier
+                    .fields
+                    .get(at)
+                    .is_some_and(|earlier_field| find(self, &earlier_field.0).is_none())
         };
         find(earlier, &self.fields[at].0).or_else(|| is_renamed().then_some(at))
     }
@@ -320,7 +323,9 @@ fn split_fields(text: &str, count: usize) -> Result<Vec<Option<String>>, &'stati
 
 /// Removes a field or bound, which is null if it has no characters. Returns `None` if no character of `ends` follows it.
 pub(crate) fn take_field(rest: &mut &str, ends: &str) -> Option<Option<String>> {
-    let (mut field, mut is_quoted, mut chars) = (None::<String>, false, rest.chars());
+    let mut field = None::<String>;
+    let mut is_quoted = false;
+    let mut chars = rest.chars();
     loop {
         *rest = chars.as_str();
         let kept = match chars.next()? {
@@ -343,7 +348,9 @@ pub(crate) fn take_quoted(
     quote: char,
     is_delimiter: impl Fn(char) -> bool,
 ) -> Option<String> {
-    let (mut text, mut is_quoted, mut chars) = (String::new(), false, rest.chars());
+    let mut text = String::new();
+    let mut is_quoted = false;
+    let mut chars = rest.chars();
     loop {
         *rest = chars.as_str();
         match chars.next() {

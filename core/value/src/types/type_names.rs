@@ -15,6 +15,7 @@ impl DataType {
     ///
     /// 42704 for an unknown name, 22023 for an invalid modifier, 0A000 for a type that is not supported.
     pub fn from_sql_name(name: &str, modifiers: &[i64]) -> Result<Self, SqlError> {
+        // The types that accept modifiers return early.
         let plain = match name.strip_prefix("pg_catalog.").unwrap_or(name) {
             "bool" | "boolean" => Self::Bool,
             "int2" | "smallint" => Self::Int2,
@@ -70,6 +71,8 @@ impl DataType {
             }
             other => listed_type(other).ok_or_else(|| no_such_type(name))?,
         };
+
+        // The remaining types accept no modifier.
         if modifiers.is_empty() {
             return Ok(plain);
         }

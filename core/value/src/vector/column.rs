@@ -124,7 +124,7 @@ impl Vector {
         values.next().into_iter().for_each(|first| out.push_owned(first));
         match &mut out.data {
             VectorData::Words(_, words) => words.reserve(values.len()),
-            VectorData::Datums(own, _) => own.reserve(values.len().min(SHARED_ROWS)),
+            VectorData::Datums(datums, _) => datums.reserve(values.len().min(SHARED_ROWS)),
             VectorData::Same(_) | VectorData::Texts(..) => {}
         }
         values.for_each(|value| out.push_owned(value));
@@ -190,7 +190,8 @@ impl Vector {
                 .collect();
         };
         // No branch depends on the values.
-        let (mut rows, mut count) = (vec![0; self.len], 0usize);
+        let mut rows = vec![0; self.len];
+        let mut count = 0usize;
         for (row, word) in words.iter().enumerate() {
             rows[count] = row as u32;
             count = count.wrapping_add(usize::from(*word != 0));
@@ -279,7 +280,7 @@ impl Vector {
             self.convert(Some(VectorData::Words(kind, vec![0; self.len])));
         }
         match &mut self.data {
-            VectorData::Words(own, words) if *own == kind => {
+            VectorData::Words(stored_kind, words) if *stored_kind == kind => {
                 words.push(word);
                 self.len += 1;
             }
@@ -294,8 +295,8 @@ impl Vector {
             self.convert(Some(VectorData::Texts(vec![0; self.len], Arc::default(), width)));
         }
         match &mut self.data {
-            VectorData::Texts(ids, strings, own)
-                if fits && *own == width && strings.size_bytes() < i32::MAX as usize =>
+            VectorData::Texts(ids, strings, stored_width)
+                if fits && *stored_width == width && strings.size_bytes() < i32::MAX as usize =>
             {
                 ids.push(Arc::make_mut(strings).push(text));
                 self.len += 1;

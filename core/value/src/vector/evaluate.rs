@@ -114,6 +114,8 @@ impl<'a> BatchEvaluator<'a> {
     pub(super) fn values(&self, expr: &Expr, batch: &ColumnBatch) -> Evaluated {
         work::charge(1 + batch.len as u64 / 64);
         self.check(batch)?;
+
+        // Try an implementation for whole vectors. `None` means that there is none for this expression or its values.
         let fast = match expr {
             _ if batch.len == 0 => Some(Vector::default()),
             Expr::Column(at) => return Ok(batch.vector(*at)),
@@ -171,6 +173,8 @@ impl<'a> BatchEvaluator<'a> {
             } => self.operator(function, args, ty, batch)?,
             _ => None,
         };
+
+        // Otherwise evaluate the expression for each row.
         Ok(Arc::new(match fast {
             Some(values) => values,
             None => self.row_by_row(expr, batch)?,
@@ -200,10 +204,12 @@ impl<'a> BatchEvaluator<'a> {
         decisive: bool,
         batch: &ColumnBatch,
     ) -> Result<Vector, Interruption> {
-        let (mut open, mut unknown) = (all_rows(batch), NullBitmap::default());
+        let mut open = all_rows(batch);
+        let mut unknown = NullBitmap::default();
         for part in parts {
             let values = self.values(part, &batch.subset(open.clone()))?;
-            let (words, mut at) = (values.words(), 0);
+            let words = values.words();
+            let mut at = 0;
             open.retain(|row| {
                 at += 1;
                 let truth = match &words {
@@ -216,7 +222,8 @@ impl<'a> BatchEvaluator<'a> {
                 truth != Some(decisive)
             });
         }
-        let (mut words, mut nulls) = (vec![i64::from(decisive); batch.len], NullBitmap::default());
+        let mut words = vec![i64::from(decisive); batch.len];
+        let mut nulls = NullBitmap::default();
         for row in open {
             words[row as usize] = i64::from(!decisive);
             if unknown.get(row as usize) {
@@ -232,8 +239,9 @@ impl<'a> BatchEvaluator<'a> {
         otherwise: Option<&Expr>,
         batch: &ColumnBatch,
     ) -> Result<Vector, Interruption> {
-        let (mut open, mut chosen, mut results) =
-            (all_rows(batch), vec![branches.len(); batch.len], Vec::new());
+        let mut open = all_rows(batch);
+        let mut chosen = vec![branches.len(); batch.len];
+        let mut results = Vec::new();
         for (number, (when, then)) in branches.iter().enumerate() {
             let rest = batch.subset(open.clone());
             let taken = self.select(when, &rest)?;
@@ -373,8 +381,9 @@ fn mapped<E>(
         }
         _ => return (0..input.len).map(compute).collect(),
     };
-    let (mut places, mut results, mut rows) =
-        (vec![u32::MAX; count + 1], Vector::default(), Vec::with_capacity(ids.len()));
+    let mut places = vec![u32::MAX; count + 1];
+    let mut results = Vector::default();
+    let mut rows = Vec::with_capacity(ids.len());
     for (row, id) in ids.iter().enumerate() {
         let place = &mut places[if input.nulls.get(row) { count } else { *id as usize }];
         if *place == u32::MAX {

@@ -159,7 +159,11 @@ impl Morsel {
         stages: &[Stage],
         thread: &mut impl StageRunner,
     ) -> Result<Vec<ColumnBatch>, SqlError> {
-        let (mut out, mut bytes, mut groups) = (Vec::new(), 0, None);
+        let mut out = Vec::new();
+        let mut bytes = 0;
+        let mut groups = None;
+
+        // The waiting batches form a stack, so a batch passes all stages before the next one begins.
         while bytes < OUTPUT_BYTES
             && let Some((at, Waiting::Batch(next) | Waiting::Probe(ProbeState { batch: next, .. }))) =
                 self.0.last()
@@ -211,12 +215,15 @@ impl Morsel {
                     Ok(batch)
                 }
             };
+            // Pass the result to the next stage. A batch that was too large is on the stack again, in smaller steps.
             match result {
                 Ok(batch) if 0 < batch.len => self.0.push((at + 1, Waiting::Batch(batch))),
                 Ok(_) | Err(Interruption::TooLarge) => {}
                 Err(Interruption::Failed(error)) => return Err(*error),
             }
         }
+
+        // The groups of this call are output as partial aggregates.
         out.extend(groups.map(GroupTable::into_partial).transpose()?);
         Ok(out)
     }

@@ -84,16 +84,17 @@ impl ExactSums {
 
     #[inline(never)]
     fn add_rescaled(&mut self, group: usize, word: i64, scale: u8) -> Result<(), SqlError> {
-        let (own, own_scale) = (self.words[group], self.scales[group]);
+        let own_word = self.words[group];
+        let own_scale = self.scales[group];
         let common = scale.max(own_scale);
         let shifted = |word: i64, scale: u8| word.checked_mul(10i64.pow((common - scale).into()));
-        (self.words[group], self.scales[group]) = match shifted(own, own_scale)
+        (self.words[group], self.scales[group]) = match shifted(own_word, own_scale)
             .zip(shifted(word, scale))
             .and_then(|(a, b)| a.checked_add(b))
         {
             Some(sum) => (sum, common),
             None => {
-                self.add_rest(group, &Numeric::from_word(own, own_scale))?;
+                self.add_rest(group, &Numeric::from_word(own_word, own_scale))?;
                 (word, scale)
             }
         };
@@ -205,7 +206,8 @@ impl AggregateColumn {
         groups: &[u32],
         batch: &ColumnBatch,
     ) -> Result<Option<ColumnBatch>, SqlError> {
-        let (args, filter) = (self.spec.args.clone(), self.spec.filter);
+        let args = self.spec.args.clone();
+        let filter = self.spec.filter;
         if filter.is_none() && !self.spec.distinct {
             return self.add(groups, &batch.vectors(args), None).map(|()| None);
         }
@@ -253,10 +255,8 @@ impl AggregateColumn {
         if !self.spec.is_sum() {
             return self.accumulators[groups].iter().map(Accumulator::finish).collect();
         }
-        let (mut out, kind) = (
-            Vector::default(),
-            if is_partial { AggregateKind::SumNumeric } else { self.spec.call.kind },
-        );
+        let mut out = Vector::default();
+        let kind = if is_partial { AggregateKind::SumNumeric } else { self.spec.call.kind };
         for group in groups {
             match (kind, self.sums.rests.contains_key(&group)) {
                 _ if self.counts[group] == 0 => out.push(&Datum::Null),
@@ -326,10 +326,10 @@ impl GroupTable {
     ) -> Result<(), SqlError> {
         let mut groups = self.table.numbers(&batch.keys(self.key_count), batch.len);
         if self.table.is_closed {
-            let (others, own) =
+            let (others, admitted_rows) =
                 (0..batch.len as u32).partition(|row| groups[*row as usize] == ABSENT);
             refused.groups.push(batch.subset(others));
-            batch = batch.subset(own);
+            batch = batch.subset(admitted_rows);
             groups.retain(|group| *group != ABSENT);
         }
         // The caller checks the memory only between batches, and many aggregates may copy the same large values.
@@ -390,7 +390,8 @@ impl GroupTable {
 
     /// Returns a value and a count for each aggregate, and then the keys.
     pub(super) fn into_partial(self) -> Result<ColumnBatch, SqlError> {
-        let (len, mut vectors) = (self.groups(), Vec::new());
+        let len = self.groups();
+        let mut vectors = Vec::new();
         for column in self.aggregates {
             vectors.extend([column.results(0..len, true)?, Vector::of_integers(column.counts)]);
         }

@@ -140,7 +140,8 @@ impl JoinTable {
 
     /// Hashes one of `parts` ranges of the rows. Returns these rows for each of `parts` ranges of the buckets.
     pub fn hash_part(&self, part: usize, parts: usize) -> Vec<HashedRows> {
-        let (mut lists, buckets) = (vec![HashedRows::default(); parts], self.heads.len());
+        let mut lists = vec![HashedRows::default(); parts];
+        let buckets = self.heads.len();
         for (row, hash) in self.hash(part * self.rows() / parts..(part + 1) * self.rows() / parts) {
             let owner = ((hash as usize & (buckets - 1)) * parts) >> buckets.ilog2();
             lists[owner].0.push((row, hash));
@@ -189,8 +190,9 @@ impl JoinTable {
     pub(super) fn begin(&self, mut batch: ColumnBatch) -> ProbeState {
         let keys = batch.keys(self.spec.keys);
         batch.columns.truncate(self.spec.widths.0);
-        let (mut candidates, mut count, mask) =
-            (vec![(0, 0, 0); batch.len], 0usize, self.heads.len() - 1);
+        let mut candidates = vec![(0, 0, 0); batch.len];
+        let mut count = 0usize;
+        let mask = self.heads.len() - 1;
         for (row, hash) in key_hashes(&keys, batch.len).into_iter().enumerate() {
             let head = self.heads[hash as usize & mask].load(Ordering::Relaxed);
             candidates[count] = (row as u32, hash as u32, head);
@@ -211,7 +213,11 @@ impl JoinTable {
     /// Finds pairs with equal keys. Returns their probe rows, their build rows, and the candidate and build row to go
     /// on with.
     fn pairs(&self, state: &ProbeState) -> (Vec<u32>, Vec<u32>, Option<(usize, u32)>) {
-        let (mut probes, mut builds, mut steps) = (Vec::new(), Vec::new(), 0);
+        let mut probes = Vec::new();
+        let mut builds = Vec::new();
+        let mut steps = 0;
+
+        // Without a residual condition, equal keys already are a match.
         let is_final = self.spec.residual.is_none();
         for (at, &(row, hash, mut next)) in state.candidates.iter().enumerate().skip(state.next) {
             if matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open.is_matched(row) {
@@ -222,6 +228,7 @@ impl JoinTable {
                 matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open.row != row;
             let steps_max =
                 if is_hopeful { state.steps_max.min(steps + 16) } else { state.steps_max };
+            // Follow the chain of build rows. Stop at the limit of steps, and return the position to continue from.
             while next != ABSENT {
                 if steps == steps_max {
                     return (probes, builds, Some((at, next)));
@@ -234,7 +241,7 @@ impl JoinTable {
                         .keys
                         .iter()
                         .zip(&self.keys)
-                        .all(|(key, own)| key.compare(row as usize, own, build).is_eq())
+                        .all(|(key, build_key)| key.compare(row as usize, build_key, build).is_eq())
                 {
                     continue;
                 }
@@ -291,7 +298,8 @@ impl JoinTable {
                 .iter()
                 .for_each(|row| self.matched[*row as usize].store(true, Ordering::Relaxed));
         }
-        let (before, mut end) = (state.open, state.batch.len as u32);
+        let before = state.open;
+        let mut end = state.batch.len as u32;
         if let Some((at, next)) = resume {
             (state.next, state.candidates[at].2, end) = (at, next, state.candidates[at].0);
         }

@@ -58,6 +58,7 @@ pub(super) fn key_hashes(keys: &[Arc<Vector>], len: usize) -> Vec<u64> {
 
 /// Returns a hash for each of some rows.
 pub(super) fn range_hashes(keys: &[Arc<Vector>], rows: Range<usize>) -> Vec<u64> {
+    // Combines the hash of each row with the code of its value in one key column.
     fn mix(hashes: &mut [u64], rows: Range<usize>, key: &Vector, code: impl Fn(usize) -> u64) {
         let secret = HashKey::default();
         for (row, hash) in rows.zip(hashes) {
@@ -76,6 +77,7 @@ pub(super) fn range_hashes(keys: &[Arc<Vector>], rows: Range<usize>) -> Vec<u64>
             VectorData::Words(kind, words) => {
                 mix(&mut hashes, rows, key, |row| word_code(*kind, words[row]))
             }
+            // With fewer distinct strings than rows, compute the code of each string only once.
             VectorData::Texts(ids, strings, _) if strings.count() < len => {
                 let codes: Vec<u64> = (0..strings.count() as u32)
                     .map(|id| text_code(strings.get(id).as_bytes()))
@@ -138,10 +140,9 @@ impl KeyTable {
                     return self.slots[at].1;
                 }
                 if part == hash as u32
-                    && keys
-                        .iter()
-                        .zip(&self.keys.vectors)
-                        .all(|(key, own)| key.compare(row, own, number as usize).is_eq())
+                    && keys.iter().zip(&self.keys.vectors).all(|(key, stored_key)| {
+                        key.compare(row, stored_key, number as usize).is_eq()
+                    })
                 {
                     return number;
                 }
@@ -171,7 +172,9 @@ impl KeyTable {
     /// Returns the first row of each new key, and the rows that a closed table has refused. The key is the last `keys`
     /// columns.
     pub fn first_rows(&mut self, batch: &ColumnBatch, keys: usize) -> (ColumnBatch, ColumnBatch) {
-        let (mut next, mut first, mut refused) = (self.keys.len as u32, Vec::new(), Vec::new());
+        let mut next = self.keys.len as u32;
+        let mut first = Vec::new();
+        let mut refused = Vec::new();
         for (row, number) in (0..).zip(self.numbers(&batch.keys(keys), batch.len)) {
             if number == ABSENT {
                 refused.push(row);

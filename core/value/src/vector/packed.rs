@@ -73,8 +73,9 @@ pub struct PackedVector {
 const DICTIONARY_MAX: usize = 256;
 
 fn dictionary(ids: &[u32], strings: &Strings, width: u32) -> Option<Packing> {
-    let (mut known, mut distinct, mut codes) =
-        (KeyedMap::default(), Strings::default(), Vec::with_capacity(ids.len()));
+    let mut known = KeyedMap::default();
+    let mut distinct = Strings::default();
+    let mut codes = Vec::with_capacity(ids.len());
     for id in ids {
         let text = strings.get(*id);
         codes.push(u64::from(*known.entry(text).or_insert_with(|| distinct.push(text))));

@@ -11,7 +11,8 @@ use shardforge_base::limit;
 
 /// Returns the approximate size of expressions with their constants, in bytes.
 fn expr_bytes<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> usize {
-    let (mut open, mut bytes) = (Vec::from_iter(exprs), 0);
+    let mut open = Vec::from_iter(exprs);
+    let mut bytes = 0;
     while let Some(expr) = open.pop() {
         bytes += size_of::<Expr>();
         match expr {
@@ -60,7 +61,10 @@ impl Fragment {
         let mut left = bytes_max;
         let fits = |stage: &&Stage| {
             let encoded = (stage.unshared_bytes() <= left).then(|| to_wire(*stage)).flatten();
-            encoded.and_then(|own| left.checked_sub(own.len())).map(|rest| left = rest).is_some()
+            encoded
+                .and_then(|bytes| left.checked_sub(bytes.len()))
+                .map(|rest| left = rest)
+                .is_some()
         };
         self.stages.truncate(self.stages.iter().take_while(fits).count());
     }
@@ -119,7 +123,7 @@ impl CombinedOutput {
         };
         match batch.len {
             0 => Some(Vec::new()),
-            _ => to_wire(&batch).filter(|own| own.len() <= limit::SCAN_BYTES_MAX),
+            _ => to_wire(&batch).filter(|bytes| bytes.len() <= limit::SCAN_BYTES_MAX),
         }
     }
 }

@@ -56,8 +56,10 @@ enum WireType {
 impl WireType {
     fn new<E: serde::ser::Error>(ty: &DataType) -> Result<Self, E> {
         match (ty, ty.innermost()) {
-            (DataType::Enum(own), _) => Ok(Self::Enum(Arc::clone(own))),
-            (_, DataType::Enum(own)) if !ty.is_nested() => Ok(Self::EnumArray(Arc::clone(own))),
+            (DataType::Enum(enum_type), _) => Ok(Self::Enum(Arc::clone(enum_type))),
+            (_, DataType::Enum(enum_type)) if !ty.is_nested() => {
+                Ok(Self::EnumArray(Arc::clone(enum_type)))
+            }
             _ if DataType::from_oid(ty.oid(), ty.typmod()).as_ref() == Some(ty) => {
                 Ok(Self::BuiltIn(ty.clone()))
             }
@@ -68,8 +70,8 @@ impl WireType {
     fn into_type(self) -> DataType {
         match self {
             Self::BuiltIn(ty) => ty,
-            Self::Enum(own) => DataType::Enum(own),
-            Self::EnumArray(own) => DataType::array_of(DataType::Enum(own)),
+            Self::Enum(enum_type) => DataType::Enum(enum_type),
+            Self::EnumArray(enum_type) => DataType::array_of(DataType::Enum(enum_type)),
         }
     }
 }

@@ -115,7 +115,8 @@ fn combined(
 
 /// Converts two vectors to words of the same unit, which compare like the values.
 fn aligned<'a>(left: &'a Vector, right: &'a Vector) -> Option<(Words<'a>, Words<'a>)> {
-    let ((a, left), (b, right)) = (left.words()?, right.words()?);
+    let (a, left) = left.words()?;
+    let (b, right) = right.words()?;
     let floats =
         |words: &[i64]| words.iter().map(|word| float_rank(f64::from_bits(*word as u64))).collect();
     match (a, b) {
@@ -125,7 +126,8 @@ fn aligned<'a>(left: &'a Vector, right: &'a Vector) -> Option<(Words<'a>, Words<
             Some((left.iter().map(|days| date_to_timestamp(*days as i32)).collect(), right))
         }
         _ => {
-            let (a, b) = (a.scale()?, b.scale()?);
+            let a = a.scale()?;
+            let b = b.scale()?;
             Some((shifted(left, a.max(b) - a)?, shifted(right, a.max(b) - b)?))
         }
     }
@@ -165,10 +167,12 @@ pub(super) fn arithmetic(
     right: &Vector,
     ty: &DataType,
 ) -> Option<Vector> {
-    let ((a, x), (b, y)) = (left.words()?, right.words()?);
-    let (a, b) = (a.scale()?, b.scale()?);
-    let (is_integer, scale) =
-        (!matches!(ty, DataType::Numeric { .. }), if operator == "*" { a + b } else { a.max(b) });
+    let (a, x) = left.words()?;
+    let (b, y) = right.words()?;
+    let a = a.scale()?;
+    let b = b.scale()?;
+    let is_integer = !matches!(ty, DataType::Numeric { .. });
+    let scale = if operator == "*" { a + b } else { a.max(b) };
     let words = match operator {
         "+" => combined(&shifted(x, scale - a)?, &shifted(y, scale - b)?, i64::checked_add),
         "-" => combined(&shifted(x, scale - a)?, &shifted(y, scale - b)?, i64::checked_sub),

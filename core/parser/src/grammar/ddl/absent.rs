@@ -31,22 +31,21 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
     let start = cursor.index();
     let eat = |cursor: &mut Cursor, words: &str| cursor.eat_all(&Vec::from_iter(words.split(' ')));
     let Some(verb) =
-        ["CREATE", "ALTER", "DROP", "COMMENT ON"].into_iter().find(|own| eat(cursor, own))
+        ["CREATE", "ALTER", "DROP", "COMMENT ON"].into_iter().find(|words| eat(cursor, words))
     else {
         return Ok(None);
     };
     let position = cursor.position();
     while cursor.eat("procedural")
         || verb == "CREATE"
-            && ["or replace", "default", "trusted"].iter().any(|own| eat(cursor, own))
+            && ["or replace", "default", "trusted"].iter().any(|words| eat(cursor, words))
     {}
     // A role can have the name `mapping`.
     let is_role = cursor.at_word("user") && !matches!(cursor.keyword_at(2), "for" | "if");
     let kind = |tag: &'static str| tag.trim_start_matches("DROP ");
-    match KINDS.into_iter().find(|own| !is_role && eat(cursor, kind(own.0))) {
-        Some((tag, _)) if verb == "DROP" && tag != "DROP TRANSFORM" => {
-            dropped(cursor, tag).map(|own| Some(ObjectStatement::DropAbsent(own)))
-        }
+    match KINDS.into_iter().find(|candidate| !is_role && eat(cursor, kind(candidate.0))) {
+        Some((tag, _)) if verb == "DROP" && tag != "DROP TRANSFORM" => dropped(cursor, tag)
+            .map(|drop_statement| Some(ObjectStatement::DropAbsent(drop_statement))),
         Some((tag, hint)) => {
             Err(SqlError::unsupported(format!("{verb} {}", kind(tag))).at(position).hint(hint))
         }

@@ -32,7 +32,8 @@ pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<State
     let actions = if kind != ObjectKind::View && cursor.eat_all(&["attach", "partition"]) {
         vec![AlterTableAction::Attach(cursor.object_name()?, partition_bound(cursor)?)]
     } else if kind != ObjectKind::View && cursor.eat_all(&["detach", "partition"]) {
-        let (name, concurrently) = (cursor.object_name()?, cursor.eat("concurrently"));
+        let name = cursor.object_name()?;
+        let concurrently = cursor.eat("concurrently");
         vec![AlterTableAction::Detach {
             name,
             concurrently,
@@ -79,12 +80,13 @@ pub(super) fn alter_index(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     let name = cursor.object_name()?;
     if cursor.eat_all(&["attach", "partition"]) {
-        return cursor
-            .object_name()
-            .map(|own| Statement::Object(Box::new(ObjectStatement::AttachIndex(name, own))));
+        return cursor.object_name().map(|partition_index| {
+            Statement::Object(Box::new(ObjectStatement::AttachIndex(name, partition_index)))
+        });
     }
     if !cursor.eat("rename") {
-        let (kind, actions) = (ObjectKind::Index, cursor.list(action)?);
+        let kind = ObjectKind::Index;
+        let actions = cursor.list(action)?;
         return Ok(Statement::AlterTable(Box::new(AlterTable {
             only: false,
             name,
@@ -94,7 +96,9 @@ pub(super) fn alter_index(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         })));
     }
     cursor.expect("to")?;
-    let (kind, part, to) = (ObjectKind::Index, RenamedPart::Whole, cursor.name()?);
+    let kind = ObjectKind::Index;
+    let part = RenamedPart::Whole;
+    let to = cursor.name()?;
     Ok(Statement::Rename(Rename { kind, name, if_exists, only: false, part, to }))
 }
 
@@ -104,16 +108,20 @@ pub(super) fn alter_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError>
     let name = cursor.object_name()?;
     if cursor.eat("rename") {
         cursor.expect("to")?;
-        let (kind, part, to) = (ObjectKind::Sequence, RenamedPart::Whole, cursor.name()?);
+        let kind = ObjectKind::Sequence;
+        let part = RenamedPart::Whole;
+        let to = cursor.name()?;
         return Ok(Statement::Rename(Rename { kind, name, if_exists, only: false, part, to }));
     }
     if cursor.eat_all(&["owner", "to"]) {
-        let (options, owner) = (Default::default(), Some(object::role(cursor)?));
+        let options = Default::default();
+        let owner = Some(object::role(cursor)?);
         let alter = AlterSequence { name, if_exists, options, owner };
         return Ok(Statement::AlterSequence(Box::new(alter)));
     }
     if cursor.at_word("set") {
-        let (kind, actions) = (ObjectKind::Sequence, vec![action(cursor)?]);
+        let kind = ObjectKind::Sequence;
+        let actions = vec![action(cursor)?];
         return Ok(Statement::AlterTable(Box::new(AlterTable {
             only: false,
             name,
@@ -162,7 +170,8 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
             cursor.eat("column");
         }
         let if_exists = cursor.if_exists();
-        let (name, cascade) = (cursor.name()?, cursor.cascade());
+        let name = cursor.name()?;
+        let cascade = cursor.cascade();
         return Ok(match is_constraint {
             true => AlterTableAction::DropConstraint { name, if_exists, cascade },
             false => AlterTableAction::DropColumn { name, if_exists, cascade },
@@ -258,7 +267,8 @@ fn column_change(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
 
 /// Parses `SET GENERATED …`, `SET option` and `RESTART`, of which there may be several.
 fn set_identity(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
-    let (mut always, mut options) = (None, Default::default());
+    let mut always = None;
+    let mut options = Default::default();
     while cursor.at_word("set") || cursor.at_word("restart") {
         if cursor.eat_all(&["set", "generated"]) {
             always = Some(create_table::always(cursor)?);

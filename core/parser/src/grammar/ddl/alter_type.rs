@@ -17,7 +17,7 @@ pub(super) fn definition(
 ) -> Result<Option<ObjectStatement>, SqlError> {
     Ok(match kind {
         ObjectKind::Domain => {
-            domain(cursor)?.map(|own| ObjectStatement::AlterDomain(name.clone(), own))
+            domain(cursor)?.map(|change| ObjectStatement::AlterDomain(name.clone(), change))
         }
         ObjectKind::Type if cursor.peek_word_at(1).as_deref() == Some("attribute") => {
             Some(ObjectStatement::AlterComposite(name.clone(), cursor.list(attribute)?))
@@ -36,13 +36,17 @@ fn domain(cursor: &mut Cursor) -> Result<Option<DomainChange>, SqlError> {
     } else if cursor.eat_all(&["drop", "not", "null"]) {
         DomainChange::NotNull(false)
     } else if cursor.eat("add") {
-        let own = table_constraint(cursor)?;
-        let TableConstraintKind::Check(clause) = own.kind else {
-            return Err(syntax_error("this constraint is not possible for domains", own.position));
+        let constraint = table_constraint(cursor)?;
+        let TableConstraintKind::Check(clause) = constraint.kind else {
+            return Err(syntax_error(
+                "this constraint is not possible for domains",
+                constraint.position,
+            ));
         };
-        DomainChange::Add(own.name, clause)
+        DomainChange::Add(constraint.name, clause)
     } else if cursor.eat_all(&["drop", "constraint"]) {
-        let (if_exists, name) = (cursor.if_exists(), cursor.name()?);
+        let if_exists = cursor.if_exists();
+        let name = cursor.name()?;
         cursor.cascade(); // no object depends on a check
         DomainChange::Drop(name, if_exists)
     } else if cursor.eat_all(&["rename", "constraint"]) {
@@ -59,7 +63,8 @@ fn domain(cursor: &mut Cursor) -> Result<Option<DomainChange>, SqlError> {
 fn attribute(cursor: &mut Cursor) -> Result<(Name, AttributeChange, bool), SqlError> {
     let verb = cursor.choose(&["add", "drop", "alter", "rename"].map(|word| (word, word)))?;
     cursor.expect("attribute")?;
-    let (if_exists, name) = (verb == "drop" && cursor.if_exists(), cursor.name()?);
+    let if_exists = verb == "drop" && cursor.if_exists();
+    let name = cursor.name()?;
     let change = match verb {
         "add" => AttributeChange::Add((cursor.type_name()?, cursor.collation()?)),
         "drop" => AttributeChange::Drop(if_exists),

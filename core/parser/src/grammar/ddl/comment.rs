@@ -24,6 +24,8 @@ pub(super) fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
     }
     let position = cursor.position();
     let word = cursor.peek_word().unwrap_or_default();
+
+    // Most kinds are followed by a plain name. The other kinds parse their own syntax and return early.
     let kind = match word.as_str() {
         "table" => ObjectKind::Table,
         "index" => ObjectKind::Index,

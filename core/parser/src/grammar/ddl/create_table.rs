@@ -57,6 +57,8 @@ pub(super) fn create_table(
         inherits: Vec::new(),
         temporary,
     };
+
+    // The columns come from a parent, a composite type, a query, or a list that may be empty.
     if is_partition {
         let parent = cursor.object_name()?;
         column_options(cursor, &mut table)?;
@@ -80,6 +82,8 @@ pub(super) fn create_table(
     if !is_partition && table.of_type.is_none() && cursor.eat("inherits") {
         table.inherits = cursor.parens(Cursor::object_name)?;
     }
+
+    // The remaining clauses may come in any order.
     while !cursor.at_element_end() {
         table_suffix(cursor, &mut table)?;
     }
@@ -91,13 +95,14 @@ fn column_options(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), Sq
     if cursor.peek_is_open() {
         cursor.parens(|cursor| {
             if at_table_constraint(cursor) {
-                return table_constraint(cursor).map(|own| table.constraints.push(own));
+                return table_constraint(cursor)
+                    .map(|constraint| table.constraints.push(constraint));
             }
             let name = cursor.name()?;
             cursor.eat_all(&["with", "options"]);
             // COLLATE has no effect here in PostgreSQL, either.
             column_constraints(cursor, &mut Vec::new())
-                .map(|own| table.column_options.push((name, own)))
+                .map(|constraints| table.column_options.push((name, constraints)))
         })?;
     }
     Ok(())
@@ -168,6 +173,8 @@ pub(super) fn table_constraint(cursor: &mut Cursor) -> Result<TableConstraint, S
     let position = cursor.position();
     let name = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
     let mut key = KeyOptions::default();
+
+    // FOREIGN KEY, CHECK and EXCLUDE return early. PRIMARY KEY and UNIQUE share the rest of their syntax.
     let kind = if cursor.eat_all(&["primary", "key"]) {
         TableConstraintKind::PrimaryKey
     } else if cursor.eat("unique") {
@@ -190,6 +197,8 @@ pub(super) fn table_constraint(cursor: &mut Cursor) -> Result<TableConstraint, S
         let kind = TableConstraintKind::Exclude(Box::new(super::index::exclude(cursor)?));
         return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     };
+
+    // The key uses an existing index, or lists its columns.
     if cursor.eat_all(&["using", "index"]) {
         key.index = Some(cursor.name()?);
         key.deferred = super::reference::timing(cursor)?;

@@ -63,7 +63,8 @@ fn aggregate_parameters(
         let mut all = if cursor.at_word("order") { Vec::new() } else { cursor.list(parameter)? };
         let direct = cursor.at_word("order").then_some(all.len());
         all.extend(cursor.list_after(&["order", "by"], parameter)?);
-        match all.iter().any(|own| own.mode.is_output() || own.default.is_some()) {
+        match all.iter().any(|parameter| parameter.mode.is_output() || parameter.default.is_some())
+        {
             true => Err(cursor.unsupported("an output or a default of an aggregate")),
             false => Ok((all, direct)),
         }
@@ -98,6 +99,7 @@ pub(super) fn name(cursor: &mut Cursor, word: &str) -> Result<RoutineName, SqlEr
                 }
             }
         }
+        // A cast has no name, only `(source AS target)`. All casts share one fixed name.
         _ => {
             let types = cursor.enclosed(|cursor| {
                 let source = type_reference(cursor)?;
@@ -121,14 +123,15 @@ pub(super) fn create(
     let RoutineName { kind, name, parameters } = match word {
         "aggregate" => {
             let name = cursor.function_name()?;
+            // The old syntax has no list of parameters: `CREATE AGGREGATE name (BASETYPE = type, …)`.
             let parameters = (cursor.peek_at(2) != Some(&Token::Eq))
                 .then(|| aggregate_parameters(cursor))
                 .transpose()?;
-            direct = parameters.as_ref().and_then(|own| own.1);
+            direct = parameters.as_ref().and_then(|signature| signature.1);
             RoutineName {
                 kind: RoutineKind::Aggregate,
                 name,
-                parameters: parameters.map(|own| own.0),
+                parameters: parameters.map(|signature| signature.0),
             }
         }
         _ if or_replace => return Err(cursor.unexpected()),
@@ -139,10 +142,12 @@ pub(super) fn create(
         },
         _ => name(cursor, word)?,
     };
+
+    // Begin with a placeholder routine. The attributes, or the clauses of a cast, complete the definition.
     let (clauses, is_standard, body_offset, types, names, texts) = Default::default();
     let options = RoutineOptions { volatility: 'i', parallel: 'u', ..RoutineOptions::default() };
-    let (parameters, returns) =
-        (parameters.unwrap_or_default(), Some(TypeReference::Named(parse_type_name("void")?)));
+    let parameters = parameters.unwrap_or_default();
+    let returns = Some(TypeReference::Named(parse_type_name("void")?));
     let routine = CreateRoutine {
         name,
         or_replace,
@@ -159,6 +164,8 @@ pub(super) fn create(
         RoutineKind::Cast => cast(cursor, &mut new)?,
         _ => drop(cursor.parens(|cursor| attribute(cursor, &mut new))?),
     }
+
+    // An operator, or an aggregate in the old syntax, has the types of its parameters among the attributes.
     let operands = ["basetype", "leftarg", "rightarg"]
         .into_iter()
         .filter_map(|key| new.types.get(key).cloned());
@@ -189,6 +196,8 @@ fn cast(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlError> {
 fn attribute(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlError> {
     use RoutineKind::{Aggregate, Operator};
     let Name { text, position } = cursor.label()?;
+
+    // PROCEDURE is an old name of FUNCTION, and old names such as SFUNC1 end in a digit.
     let key = if text == "procedure" { "function" } else { text.trim_end_matches('1') }.to_owned();
     let has_value = cursor.eat_token(&Token::Eq);
     let is_any =

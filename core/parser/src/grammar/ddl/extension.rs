@@ -27,7 +27,7 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
 fn change(cursor: &mut Cursor) -> Result<ExtensionChange, SqlError> {
     let adds = cursor.eat("add");
     if adds || cursor.eat("drop") {
-        return super::comment::target(cursor).map(|own| ExtensionChange::Member(own, adds));
+        return super::comment::target(cursor).map(|member| ExtensionChange::Member(member, adds));
     }
     if cursor.eat_all(&["set", "schema"]) {
         return cursor.name().map(ExtensionChange::Schema);

@@ -28,6 +28,8 @@ pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statemen
         key: KeyOptions::default(),
         predicate: None,
     };
+
+    // The remaining clauses may come in any order.
     while !cursor.at_element_end() {
         if cursor.eat("with") {
             index.key.storage = cursor.storage_options()?;
@@ -57,6 +59,8 @@ pub(super) fn nulls_equal(cursor: &mut Cursor) -> Result<bool, SqlError> {
 /// Parses a key of an index.
 pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
     let start = cursor.index();
+
+    // A key is a column unless it begins with a parenthesis, a call or a qualified name.
     let is_column =
         !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index() + 1), "(" | ".");
     let mut value = if is_column {
@@ -80,11 +84,15 @@ pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
         value = cursor.within(crate::cursor::Visible::before(end), Cursor::source_expr)?;
         collation = cursor.collation()?;
     }
+
+    // Any word that does not begin a later clause is the name of an operator class.
     let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
         && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
     let class = has_class.then(|| cursor.object_name()).transpose()?;
     let parameters =
         if has_class && cursor.peek_is_open() { cursor.storage_options()? } else { Vec::new() };
+
+    // By default, NULLs come first only in descending order.
     let descending = !cursor.eat("asc") && cursor.eat("desc");
     let nulls_first =
         cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;

@@ -26,20 +26,24 @@ pub(super) fn name(cursor: &mut Cursor, kind: RoutineKind) -> Result<RoutineName
 
 /// Parses a statement. For other statements it returns `None` and does not move the cursor.
 pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, SqlError> {
-    let (start, verb) = (cursor.index(), cursor.keyword());
+    let start = cursor.index();
+    let verb = cursor.keyword();
     cursor.skip(1);
     let (Some(kind), "create" | "alter" | "drop") = (kind(cursor), verb) else {
         cursor.seek(start);
         return Ok(None);
     };
     if verb == "drop" {
-        let (if_exists, names) = (cursor.if_exists(), cursor.list(|cursor| name(cursor, kind))?);
+        let if_exists = cursor.if_exists();
+        let names = cursor.list(|cursor| name(cursor, kind))?;
         return Ok(Some(ObjectStatement::DropRoutines(
             names,
             DropOptions { if_exists, cascade: cursor.cascade() },
         )));
     }
     let is_collation = kind == RoutineKind::Collation;
+
+    // CREATE and ALTER name one object. The word after the name selects the action.
     let if_not_exists = verb == "create" && is_collation && cursor.if_not_exists();
     let object = name(cursor, kind)?;
     let action = match (verb, cursor.keyword()) {

@@ -51,7 +51,7 @@ fn schema(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         let modifiers =
             ["create", "or", "replace", "unique", "unlogged", "recursive", "constraint"];
         let ahead = (0..5).take_while(|at| modifiers.contains(&cursor.keyword_at(*at))).count();
-        let Some(rank) = kinds.iter().position(|own| *own == cursor.keyword_at(ahead)) else {
+        let Some(rank) = kinds.iter().position(|kind| *kind == cursor.keyword_at(ahead)) else {
             cursor.skip(ahead);
             return Err(cursor.unexpected());
         };
@@ -99,7 +99,8 @@ fn enumeration(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 
 fn range(cursor: &mut Cursor) -> Result<RangeAttributes, SqlError> {
     let wrong = |message: &str| SqlError::new(sqlstate::SYNTAX_ERROR, message);
-    let (mut subtype, mut names) = (None, BTreeMap::new());
+    let mut subtype = None;
+    let mut names = BTreeMap::new();
     cursor.parens(|cursor| {
         let Name { text, position } = cursor.label()?;
         cursor.expect_token(&Token::Eq)?;
@@ -164,13 +165,12 @@ fn view(
         });
     }
     if is_recursive {
-        let (own, list) = (
-            quote_ident(&name.name().text),
-            Vec::from_iter(columns.iter().map(|own| quote_ident(&own.text))).join(", "),
-        );
-        let start = format!("WITH RECURSIVE {own}({list}) AS (");
+        let view_name = quote_ident(&name.name().text);
+        let list =
+            Vec::from_iter(columns.iter().map(|column| quote_ident(&column.text))).join(", ");
+        let start = format!("WITH RECURSIVE {view_name}({list}) AS (");
         position = position.saturating_sub(start.chars().count() as u32).max(1);
-        query = format!("{start}{query}) SELECT {list} FROM {own}");
+        query = format!("{start}{query}) SELECT {list} FROM {view_name}");
     }
     let view = CreateView { name, columns, or_replace, temporary, options, query, position };
     Ok(Statement::CreateView(Box::new(view)))
@@ -178,7 +178,8 @@ fn view(
 
 /// Reads a query and returns its text and its position.
 pub(super) fn query_text(cursor: &mut Cursor) -> Result<(String, u32), SqlError> {
-    let (start, position) = (cursor.index(), cursor.position());
+    let start = cursor.index();
+    let position = cursor.position();
     query::query(cursor)?;
     Ok((cursor.scan.text_of(start..cursor.index()).to_owned(), position))
 }
@@ -201,8 +202,8 @@ pub(super) fn alter(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> 
         ObjectKind::Schema => ObjectName { parts: vec![cursor.name()?] },
         _ => cursor.object_name()?,
     };
-    if let Some(own) = super::alter_type::definition(cursor, kind, &name)? {
-        return Ok(Some(Statement::Object(Box::new(own))));
+    if let Some(statement) = super::alter_type::definition(cursor, kind, &name)? {
+        return Ok(Some(Statement::Object(Box::new(statement))));
     }
     let change = change(cursor, kind)?;
     Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists: false, change })))

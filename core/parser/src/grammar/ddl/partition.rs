@@ -9,11 +9,9 @@ use shardforge_base::error::{SqlError, sqlstate};
 pub(super) fn partition_key(
     cursor: &mut Cursor,
 ) -> Result<(PartitionStrategy, Vec<IndexElement>), SqlError> {
-    let (name, all) = (
-        cursor.name()?,
-        [PartitionStrategy::Range, PartitionStrategy::List, PartitionStrategy::Hash],
-    );
-    let Some(strategy) = all.into_iter().find(|own| own.word() == name.text) else {
+    let name = cursor.name()?;
+    let all = [PartitionStrategy::Range, PartitionStrategy::List, PartitionStrategy::Hash];
+    let Some(strategy) = all.into_iter().find(|strategy| strategy.word() == name.text) else {
         let message = format!("unrecognized partitioning strategy \"{name}\"");
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     };
@@ -29,7 +27,8 @@ pub(super) fn partition_key(
 /// Parses DEFAULT or FOR VALUES.
 pub(super) fn partition_bound(cursor: &mut Cursor) -> Result<WrittenBound, SqlError> {
     let ahead = if cursor.at_word("for") { 2 } else { 0 };
-    let (position, mut places) = (cursor.scan.position(cursor.index() + ahead), Vec::new());
+    let position = cursor.scan.position(cursor.index() + ahead);
+    let mut places = Vec::new();
     Ok(WrittenBound { keys: keys(cursor, &mut places)?, position, places })
 }
 
@@ -52,7 +51,7 @@ fn keys(cursor: &mut Cursor, places: &mut Vec<u32>) -> Result<PartitionBound<Box
     cursor.expect("values")?;
     if cursor.eat("in") {
         let all = cursor.parens(value)?;
-        places.extend(all.iter().map(|own| own.position));
+        places.extend(all.iter().map(|bound_value| bound_value.position));
         return Ok(PartitionBound::List(all));
     } else if cursor.eat("with") {
         return hash_bound(cursor);

@@ -32,6 +32,8 @@ pub(super) fn references(cursor: &mut Cursor, of_table: bool) -> Result<Referenc
             return Err(cursor.unexpected());
         }
     }
+
+    // ON DELETE and ON UPDATE may come in either order, each at most once.
     let mut seen = [false; 2];
     while cursor.at_word("on") {
         let is_delete = cursor.peek_word_at(1).as_deref() == Some("delete");
@@ -55,6 +57,8 @@ pub(super) fn references(cursor: &mut Cursor, of_table: bool) -> Result<Referenc
             key.on_update = action;
         }
     }
+
+    // The clauses for deferral may come before or after NOT VALID.
     let before = timing(cursor)?;
     key.not_valid = of_table && cursor.eat_all(&["not", "valid"]);
     let deferred = before.max(timing(cursor)?);
@@ -80,7 +84,8 @@ fn action(cursor: &mut Cursor) -> Result<ReferenceAction, SqlError> {
 
 /// Parses `DEFERRABLE` and `INITIALLY …` in any order. For a deferrable constraint, returns whether it is initially deferred.
 pub(super) fn timing(cursor: &mut Cursor) -> Result<Option<bool>, SqlError> {
-    let (mut deferrable, mut deferred) = (None, false);
+    let mut deferrable = None;
+    let mut deferred = false;
     loop {
         let position = cursor.position();
         if cursor.eat("deferrable") {

@@ -41,7 +41,8 @@ fn option(cursor: &mut Cursor, role: &mut CreateRole) -> Result<(), SqlError> {
         grantor: None,
     };
     cursor.refuse(&["UNENCRYPTED"])?;
-    let (own, is_admin) = (vec![role.name.clone()], cursor.at_word("admin"));
+    let named_role = vec![role.name.clone()];
+    let is_admin = cursor.at_word("admin");
     if cursor.eat("password") || cursor.eat_all(&["encrypted", "password"]) {
         role.password = Some(if cursor.eat("null") { None } else { Some(cursor.string()?) });
     } else if cursor.eat_all(&["connection", "limit"]) {
@@ -53,10 +54,12 @@ fn option(cursor: &mut Cursor, role: &mut CreateRole) -> Result<(), SqlError> {
     } else if role.alter && cursor.eat_all(&["rename", "to"]) {
         role.renamed = Some(cursor.name()?);
     } else if cursor.eat_all(&["in", "role"]) || cursor.eat_all(&["in", "group"]) {
-        role.grants.push(grant(cursor.list(object::role)?, own, false));
+        // IN ROLE makes this role a member of others. ROLE, USER and ADMIN make others its members.
+        role.grants.push(grant(cursor.list(object::role)?, named_role, false));
     } else if cursor.eat("role") || cursor.eat("user") || cursor.eat("admin") {
-        role.grants.push(grant(own, cursor.list(object::role)?, is_admin));
+        role.grants.push(grant(named_role, cursor.list(object::role)?, is_admin));
     } else {
+        // The other options are flags, which the prefix NO turns off.
         let word = cursor.peek_word().unwrap_or_default();
         let attribute = match word.strip_prefix("no").unwrap_or(&word) {
             "login" => &mut role.login,

@@ -19,7 +19,8 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
     if cursor.eat("do") {
         return anonymous(cursor).map(Some);
     }
-    let (start, verb) = (cursor.index(), cursor.peek_word().unwrap_or_default());
+    let start = cursor.index();
+    let verb = cursor.peek_word().unwrap_or_default();
     cursor.skip(1);
     let or_replace = verb == "create" && cursor.eat_all(&["or", "replace"]);
     let kind = cursor.peek_word().unwrap_or_default();
@@ -45,7 +46,8 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
         ("create", "constraint") if cursor.eat("trigger") => trigger(cursor, or_replace, true)?,
         ("alter", "trigger") => super::trigger::rename(cursor)?,
         ("drop", "trigger") => {
-            let (if_exists, name) = (cursor.if_exists(), cursor.name()?);
+            let if_exists = cursor.if_exists();
+            let name = cursor.name()?;
             cursor.expect("on")?;
             ObjectStatement::DropTrigger(
                 name,
@@ -107,7 +109,8 @@ fn with_data(cursor: &mut Cursor) -> bool {
 
 fn materialized(cursor: &mut Cursor) -> Result<ObjectStatement, SqlError> {
     cursor.expect("view")?;
-    let (if_not_exists, name) = (cursor.if_not_exists(), cursor.object_name()?);
+    let if_not_exists = cursor.if_not_exists();
+    let name = cursor.object_name()?;
     let columns = cursor.column_names()?;
     if cursor.eat("using") {
         super::tuning::access_method(cursor)?;
@@ -217,14 +220,17 @@ fn create(
     or_replace: bool,
     is_procedure: bool,
 ) -> Result<ObjectStatement, SqlError> {
-    let (name, mut parameters, mut returns) =
-        (cursor.function_name()?, cursor.parens_or_empty(parameter)?, None);
+    let name = cursor.function_name()?;
+    let mut parameters = cursor.parens_or_empty(parameter)?;
+    let mut returns = None;
     let mut options = RoutineOptions {
         is_procedure,
         volatility: 'v',
         parallel: 'u',
         ..RoutineOptions::default()
     };
+
+    // The columns of RETURNS TABLE become parameters. RETURNS NULL ON NULL INPUT is a clause, not a result type.
     if !is_procedure && cursor.eat_all(&["returns", "table"]) {
         options.returns_set = true;
         parameters.extend(
@@ -259,12 +265,17 @@ fn invalid(message: &str) -> SqlError {
 }
 
 fn body_and_clauses(cursor: &mut Cursor, create: &mut CreateRoutine) -> Result<(), SqlError> {
-    let (options, mut bodies, mut has_language) = (&mut create.options, 0, false);
+    let options = &mut create.options;
+    let mut bodies = 0;
+    let mut has_language = false;
+
+    // The language, the body and the other clauses may come in any order.
     while !cursor.at_end() {
         if cursor.eat("language") {
             (options.is_plpgsql, has_language) = (is_plpgsql(cursor)?, true);
         } else if cursor.eat("as") {
-            let (raw, position) = (cursor.scan.raw(cursor.index()), cursor.position());
+            let raw = cursor.scan.raw(cursor.index());
+            let position = cursor.position();
             options.body = cursor.string()?;
             create.body_offset = raw.find(&options.body).map(|at| position + at as u32 - 1);
             if cursor.peek() == Some(&Token::Comma) {
@@ -274,7 +285,8 @@ fn body_and_clauses(cursor: &mut Cursor, create: &mut CreateRoutine) -> Result<(
             }
             bodies += 1;
         } else if cursor.at_word("return") || cursor.at_word("begin") {
-            let (start, position) = (cursor.index(), cursor.position());
+            let start = cursor.index();
+            let position = cursor.position();
             standard_body(cursor)?;
             options.body = cursor.scan.text_of(start..cursor.index()).to_owned();
             (create.is_standard, create.body_offset) = (true, Some(position - 1));
@@ -283,6 +295,8 @@ fn body_and_clauses(cursor: &mut Cursor, create: &mut CreateRoutine) -> Result<(
             clause(cursor, options.is_procedure, &mut create.clauses)?;
         }
     }
+
+    // There must be exactly one body. Only a body in the syntax of the SQL standard needs no language.
     Err(invalid(match bodies {
         _ if !has_language && !create.is_standard => "no language specified",
         0 => "no function body specified",
@@ -318,7 +332,7 @@ pub(crate) fn standard_body(cursor: &mut Cursor) -> Result<Vec<Statement>, SqlEr
     let mut all = Vec::new();
     while !cursor.eat("end") {
         let count = (0..)
-            .take_while(|at| cursor.peek_at(*at).is_some_and(|own| *own != Token::SemiColon))
+            .take_while(|at| cursor.peek_at(*at).is_some_and(|token| *token != Token::SemiColon))
             .count();
         if 0 < count {
             all.push(cursor.within(Visible::before(cursor.index() + count), one)?);
@@ -329,7 +343,8 @@ pub(crate) fn standard_body(cursor: &mut Cursor) -> Result<Vec<Statement>, SqlEr
 }
 
 fn alter(cursor: &mut Cursor, word: &str) -> Result<ObjectStatement, SqlError> {
-    let (name, mut clauses) = (name(cursor, word)?, Vec::new());
+    let name = name(cursor, word)?;
+    let mut clauses = Vec::new();
     if word == "operator" && cursor.second_is_open() && cursor.eat("set") {
         return Ok(ObjectStatement::ChangeOperator(name, cursor.parens(super::define::estimator)?));
     } else if word == "operator" && cursor.at_word("rename") {
@@ -368,13 +383,15 @@ fn clause(
     all: &mut Vec<RoutineClause>,
 ) -> Result<(), SqlError> {
     if cursor.at_word("set") || cursor.at_word("reset") {
-        return set_clause(cursor).map(|own| all.push(own));
+        return set_clause(cursor).map(|clause| all.push(clause));
     }
     cursor
         .refuse(&["WINDOW", "SUPPORT", "TRANSFORM"])
         .map_err(|error| error.hint("It needs a function in C."))?;
     cursor.eat("external");
-    let (word, position, unexpected) = (cursor.keyword(), cursor.position(), cursor.unexpected());
+    let word = cursor.keyword();
+    let position = cursor.position();
+    let unexpected = cursor.unexpected();
     cursor.skip(1);
     let new = match word {
         "immutable" => RoutineClause::Volatility('i'),
@@ -399,6 +416,8 @@ fn clause(
         "leakproof" => RoutineClause::Leakproof(true),
         _ => return Err(unexpected),
     };
+
+    // Of these clauses, a procedure accepts only SECURITY. No clause may be repeated.
     if is_procedure && word != "security" {
         return Err(invalid("invalid attribute in procedure definition").at(position));
     }
@@ -415,6 +434,8 @@ fn trigger(
     is_constraint: bool,
 ) -> Result<ObjectStatement, SqlError> {
     let name = cursor.name()?;
+
+    // The timing and the events are bits of `kind`. AFTER has no bit.
     let mut kind = if cursor.eat_all(&["instead", "of"]) {
         TriggerKind::INSTEAD
     } else if cursor.eat("before") {
@@ -439,6 +460,8 @@ fn trigger(
             break;
         }
     }
+
+    // Parse the table, and the clauses that restrict when the trigger fires.
     cursor.expect("on")?;
     let table = cursor.object_name()?;
     let referenced =
@@ -453,12 +476,14 @@ fn trigger(
     }
     let condition =
         if cursor.eat("when") { cursor.parens(Cursor::source_expr)?.pop() } else { None };
+
+    // Parse the call. PROCEDURE is an old synonym of FUNCTION here.
     cursor.expect("execute")?;
     if !cursor.eat("procedure") {
         cursor.expect("function")?;
     }
-    let (function, arguments) =
-        (cursor.function_name()?, cursor.parens_or_empty(Cursor::option_value)?);
+    let function = cursor.function_name()?;
+    let arguments = cursor.parens_or_empty(Cursor::option_value)?;
     Ok(ObjectStatement::CreateTrigger(CreateTrigger {
         name,
         or_replace,

@@ -14,14 +14,18 @@ use shardforge_base::error::{SqlError, sqlstate};
 
 /// Returns nothing, and consumes nothing, for other statements.
 pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>, SqlError> {
-    let (start, verb) = (cursor.index(), cursor.peek_word().unwrap_or_default());
+    let start = cursor.index();
+    let verb = cursor.peek_word().unwrap_or_default();
     let found = if matches!(verb.as_str(), "grant" | "revoke") {
+        // With ON, the statement concerns privileges on objects. Without it, it concerns membership in roles.
         let has_objects = (0..)
             .take_while(|ahead| cursor.peek_at(*ahead).is_some())
             .any(|ahead| cursor.keyword_at(ahead) == "on");
         Some(if has_objects { privileges(cursor, None)? } else { members(cursor)? })
     } else if cursor.eat_all(&["alter", "default", "privileges"]) {
-        let (mut roles, mut schemas) = (Vec::new(), Vec::new());
+        let mut roles = Vec::new();
+        let mut schemas = Vec::new();
+        // FOR ROLE and IN SCHEMA may come in either order.
         for _ in 0..2 {
             if cursor.eat_all(&["for", "role"]) || cursor.eat_all(&["for", "user"]) {
                 roles = cursor.list(role)?;
@@ -32,8 +36,8 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
         Some(privileges(cursor, Some(GrantTarget::Defaults(roles, schemas)))?)
     } else if matches!(cursor.keyword_at(3), "add" | "drop") && cursor.eat_all(&["alter", "group"])
     {
-        let (roles, is_grant) =
-            (vec![role(cursor)?], cursor.choose(&[("add", true), ("drop", false)])?);
+        let roles = vec![role(cursor)?];
+        let is_grant = cursor.choose(&[("add", true), ("drop", false)])?;
         let members = cursor.expect("user").and_then(|()| cursor.list(role))?;
         Some(SecurityStatement::Group(MemberChange {
             is_grant,
@@ -138,6 +142,9 @@ fn privileges(
     let only_option = !is_grant && cursor.eat_all(&["grant", "option", "for"]);
     let rights = cursor.list(|cursor| Ok((right(cursor)?, cursor.column_names()?)))?;
     cursor.expect("on")?;
+
+    // Find the kind of the objects. It is a plural after ALL and in default privileges.
+    // A word before TO, FROM, a period or a comma is a name, and the default kind is TABLE.
     let is_plural = defaults.is_some() || cursor.eat("all");
     let is_name = !is_plural
         && (matches!(cursor.peek_word_at(1).as_deref(), Some("to" | "from"))
@@ -160,6 +167,8 @@ fn privileges(
     };
     cursor.skip(usize::from(named.is_some()));
     let kind = named.unwrap_or(SecuredKind::Table);
+
+    // Parse the objects.
     let target = match defaults {
         Some(defaults) => defaults,
         None if is_plural => {
@@ -196,7 +205,8 @@ fn members(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {
     let is_grant = cursor.eat("grant") || !cursor.eat("revoke");
     let mut options = OPTIONS
         .map(|word| (!is_grant && cursor.eat_all(&[word, "option", "for"])).then_some(false));
-    let (roles, members) = (cursor.list(role)?, grantees(cursor, is_grant)?);
+    let roles = cursor.list(role)?;
+    let members = grantees(cursor, is_grant)?;
     if is_grant && cursor.eat("with") {
         cursor.list(|cursor| {
             let at = OPTIONS
@@ -217,7 +227,8 @@ fn members(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {
 }
 
 fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError> {
-    let (if_exists, name) = (verb == "drop" && cursor.if_exists(), cursor.name()?);
+    let if_exists = verb == "drop" && cursor.if_exists();
+    let name = cursor.name()?;
     let table = cursor.expect("on").and_then(|()| cursor.object_name())?;
     if verb == "drop" {
         cursor.cascade();
@@ -225,6 +236,8 @@ fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError
     }
     let mut policy =
         PolicyDefinition { new: None, renamed: None, roles: Vec::new(), conditions: [None, None] };
+
+    // Only CREATE sets the kind and the command of a policy. Only ALTER can rename it.
     if verb == "create" {
         let is_restrictive =
             !cursor.eat_all(&["as", "permissive"]) && cursor.eat_all(&["as", "restrictive"]);
@@ -236,6 +249,8 @@ fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError
     } else if cursor.eat_all(&["rename", "to"]) {
         policy.renamed = Some(cursor.name()?);
     }
+
+    // CREATE and ALTER share the roles and the two conditions.
     if cursor.eat("to") {
         policy.roles = cursor.list(role)?;
     }

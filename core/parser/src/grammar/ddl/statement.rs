@@ -137,6 +137,8 @@ fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let concurrently = kind == ObjectKind::Index && cursor.eat("concurrently");
     let if_exists = cursor.if_exists();
+
+    // Databases, roles, schemas and extensions have unqualified names. For a database, `cascade` holds FORCE.
     let (names, cascade) = match kind {
         ObjectKind::Database => {
             let names = vec![ObjectName { parts: vec![cursor.name()?] }];

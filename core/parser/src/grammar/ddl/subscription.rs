@@ -16,14 +16,17 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SubscriptionStatem
     } else if cursor.eat_all(&["alter", "subscription"]) {
         (cursor.name()?, change(cursor)?)
     } else if cursor.eat_all(&["drop", "subscription"]) {
-        let (action, name) = (Action::Drop(cursor.if_exists()), cursor.name()?);
+        let action = Action::Drop(cursor.if_exists());
+        let name = cursor.name()?;
         cursor.cascade(); // no object depends on it
         (name, action)
     } else {
         return Ok(None);
     };
-    let (mut publications, mut has_options) =
-        (Vec::new(), matches!(action, Action::Options | Action::Skip));
+
+    // Some actions continue with publications and an optional WITH. Two others always have options.
+    let mut publications = Vec::new();
+    let mut has_options = matches!(action, Action::Options | Action::Skip);
     if matches!(
         action,
         Action::Create(_) | Action::Set | Action::Add | Action::Remove | Action::Refresh
@@ -64,7 +67,7 @@ fn change(cursor: &mut Cursor) -> Result<Action, SqlError> {
     ];
     words
         .into_iter()
-        .find(|own| cursor.eat(own.0))
-        .map(|own| own.1)
+        .find(|word_action| cursor.eat(word_action.0))
+        .map(|word_action| word_action.1)
         .ok_or_else(|| cursor.unexpected())
 }

@@ -90,7 +90,7 @@ pub(super) fn move_all(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, S
     };
     let Some(tag) = ["ALTER TABLE", "ALTER INDEX", "ALTER MATERIALIZED VIEW"]
         .into_iter()
-        .find(|own| cursor.eat_all(&words(own)))
+        .find(|command_tag| cursor.eat_all(&words(command_tag)))
     else {
         return Ok(None);
     };

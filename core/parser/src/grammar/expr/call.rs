@@ -101,7 +101,10 @@ fn argument(cursor: &mut Cursor) -> Result<Expr, SqlError> {
 
 /// Parses a call with a syntax of its own. Returns `None` and reads nothing if the next keyword begins none.
 pub(super) fn special(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
-    let (mut name, position) = (cursor.keyword(), cursor.position());
+    let mut name = cursor.keyword();
+    let position = cursor.position();
+
+    // Choose the parser of the arguments. Forms that need more than that return early.
     let arguments = match (name, cursor.second_is_open()) {
         ("current_time" | "current_timestamp" | "localtime" | "localtimestamp", true) => {
             |cursor: &mut Cursor| Ok(vec![cursor.expr()?])

@@ -17,7 +17,8 @@ pub(super) fn call(
     name: ObjectName,
     mut kind: FormKind,
 ) -> Result<Expr, SqlError> {
-    let (mut call, mut clauses) = (FunctionCall::plain(name, Vec::new()), FormClauses::default());
+    let mut call = FunctionCall::plain(name, Vec::new());
+    let mut clauses = FormClauses::default();
     cursor.expect_token(&Token::LParen)?;
     if kind == FormKind::JsonArray && query::begins(cursor, 0) {
         kind = FormKind::JsonArrayQuery;
@@ -85,7 +86,8 @@ fn further_arguments(
 
 /// Parses a query. Returns `ARRAY(SELECT q FROM (query) q)`.
 fn rows(cursor: &mut Cursor) -> Result<Expr, SqlError> {
-    let (position, query) = (cursor.position(), Box::new(cursor.subtree(query::query)?));
+    let position = cursor.position();
+    let query = Box::new(cursor.subtree(query::query)?);
     let name = Name::new("*JSON_ARRAY*", true, position);
     let item = SelectItem::Expr { expr: Expr::column(vec![name.clone()]), alias: None };
     let alias = Some(TableAlias { name, columns: Vec::new() });
@@ -132,7 +134,8 @@ pub(crate) fn passing(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
 /// Parses `AS name` after a value.
 pub(crate) fn labeled(cursor: &mut Cursor, value: Expr) -> Result<Expr, SqlError> {
     cursor.expect("as")?;
-    let (position, name) = (value.position, cursor.label()?);
+    let position = value.position;
+    let name = cursor.label()?;
     Ok(Expr { kind: ExprKind::Named { name, value: Box::new(value) }, position })
 }
 

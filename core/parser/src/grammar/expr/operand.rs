@@ -181,7 +181,8 @@ fn array(cursor: &mut Cursor) -> Result<ExprKind, SqlError> {
 
 /// Parses `OVERLAPS (start, end)` after a row.
 fn overlaps(cursor: &mut Cursor, left: Expr) -> Result<Expr, SqlError> {
-    let (position, mut args) = (cursor.position(), Vec::new());
+    let position = cursor.position();
+    let mut args = Vec::new();
     cursor.skip(1);
     for (side, row) in [("left", left), ("right", cursor.subtree(operand)?)] {
         match row.kind {

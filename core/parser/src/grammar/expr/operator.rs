@@ -23,7 +23,9 @@ pub(crate) fn prefix(cursor: &mut Cursor) -> Result<Expr, SqlError> {
         }
         _ => return operand(cursor),
     };
-    let (at, position, op) = (cursor.index(), cursor.position(), symbol(cursor)?);
+    let at = cursor.index();
+    let position = cursor.position();
+    let op = symbol(cursor)?;
     let operand = right(cursor, level)?;
     cursor.note_operation(at);
     Ok(Expr { kind: ExprKind::Unary { op, operand }, position })
@@ -35,17 +37,20 @@ pub(crate) fn infix(cursor: &mut Cursor, left: Expr, level: Precedence) -> Resul
         return condition(cursor, left, level);
     }
     cursor.count_operator()?;
-    let (position, operand) = (cursor.position(), Box::new(left));
+    let position = cursor.position();
+    let operand = Box::new(left);
     let kind = match level {
         Precedence::Is => return test(cursor, operand),
         Precedence::Predicate => {
-            let (at, kind) = (cursor.index(), predicate(cursor, operand)?);
+            let at = cursor.index();
+            let kind = predicate(cursor, operand)?;
             cursor.note_operation(at);
             kind
         }
         Precedence::AtTimeZone => {
             cursor.skip(2);
             cursor.expect("zone")?;
+            // `a AT TIME ZONE z` becomes `timezone(z, a)`.
             return Ok(named_call("timezone", position, vec![cursor.expr_above(level)?, *operand]));
         }
         Precedence::Collate => {
@@ -120,7 +125,8 @@ fn condition(cursor: &mut Cursor, left: Expr, level: Precedence) -> Result<Expr,
 
 /// Parses `IS [NOT] …`, ISNULL or NOTNULL.
 fn test(cursor: &mut Cursor, operand: Box<Expr>) -> Result<Expr, SqlError> {
-    let (word, position) = (cursor.keyword(), cursor.position());
+    let word = cursor.keyword();
+    let position = cursor.position();
     cursor.skip(1);
     let negated = word == "notnull" || word == "is" && cursor.eat("not");
     if word != "is" || cursor.eat("null") {
@@ -172,6 +178,8 @@ fn predicate(cursor: &mut Cursor, operand: Box<Expr>) -> Result<ExprKind, SqlErr
             negated,
         });
     }
+
+    // The rest are pattern matches. LIKE and ILIKE can take ANY or ALL instead of one pattern.
     let kind = cursor.choose(&[
         ("like", LikeKind::Like),
         ("ilike", LikeKind::ILike),

@@ -17,7 +17,8 @@ pub(super) fn over(cursor: &mut Cursor) -> Result<Option<Window>, SqlError> {
     if cursor.peek_is_open() {
         return window(cursor).map(Some);
     }
-    let (position, base) = (cursor.position(), Some(cursor.name()?));
+    let position = cursor.position();
+    let base = Some(cursor.name()?);
     let (partition_by, order_by, frame) = Default::default();
     Ok(Some(Window { base, is_name: true, partition_by, order_by, frame, position }))
 }
@@ -40,12 +41,15 @@ pub(crate) fn window(cursor: &mut Cursor) -> Result<Window, SqlError> {
 }
 
 fn frame(cursor: &mut Cursor) -> Result<WindowFrame, SqlError> {
-    let (unit, has_end) = (cursor.choose(&UNITS)?, cursor.eat("between"));
-    let (start_position, start) = (cursor.position(), bound(cursor)?);
+    let unit = cursor.choose(&UNITS)?;
+    let has_end = cursor.eat("between");
+    let start_position = cursor.position();
+    let start = bound(cursor)?;
     if has_end {
         cursor.expect("and")?;
     }
-    let (end_position, end) = (cursor.position(), has_end.then(|| bound(cursor)).transpose()?);
+    let end_position = cursor.position();
+    let end = has_end.then(|| bound(cursor)).transpose()?;
     check_bounds(&start, end.as_ref(), start_position, end_position)?;
     let exclusion = if !cursor.eat("exclude") || cursor.eat_all(&["no", "others"]) {
         FrameExclusion::Nothing

@@ -11,10 +11,14 @@ use crate::cursor::Cursor;
 
 /// Parses a keyword such as XMLELEMENT with its arguments.
 pub(super) fn call(cursor: &mut Cursor, kind: FormKind) -> Result<Expr, SqlError> {
-    let (name, position) = (cursor.keyword(), cursor.position());
+    let name = cursor.keyword();
+    let position = cursor.position();
     let literal = |value| Expr { kind: ExprKind::Literal(value), position };
-    let (mut args, mut clauses) = (Vec::new(), FormClauses::default());
+    let mut args = Vec::new();
+    let mut clauses = FormClauses::default();
     cursor.skip(2);
+
+    // Each form becomes a plain list of arguments. Its names and keywords become literals.
     match kind {
         FormKind::XmlForest => args = cursor.list(attribute)?,
         FormKind::XmlElement | FormKind::XmlPi => {

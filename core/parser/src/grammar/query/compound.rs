@@ -19,7 +19,9 @@ pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let IntoClause::Found(name, temporary, is_unlogged) = into else {
         return Ok(Statement::Query(Box::new(query)));
     };
-    let (if_not_exists, columns, with_data) = (false, Vec::new(), true);
+    let if_not_exists = false;
+    let columns = Vec::new();
+    let with_data = true;
     let table = CreateTableAs {
         name,
         is_unlogged,
@@ -112,7 +114,8 @@ fn with(cursor: &mut Cursor) -> Result<Vec<Cte>, SqlError> {
     let recursive =
         cursor.keyword_at(1) != "as" && !cursor.second_is_open() && cursor.eat("recursive");
     cursor.list(|cursor| {
-        let (name, columns) = (cursor.name()?, cursor.column_names()?);
+        let name = cursor.name()?;
+        let columns = cursor.column_names()?;
         cursor.expect("as")?;
         let is_materialized = if cursor.eat_all(&["not", "materialized"]) {
             Some(false)
@@ -127,8 +130,8 @@ fn with(cursor: &mut Cursor) -> Result<Vec<Cte>, SqlError> {
 }
 
 fn search(cursor: &mut Cursor) -> Result<Box<SearchClause>, SqlError> {
-    let (word, is_breadth_first) =
-        (cursor.label()?, cursor.choose(&[("breadth", true), ("depth", false)])?);
+    let word = cursor.label()?;
+    let is_breadth_first = cursor.choose(&[("breadth", true), ("depth", false)])?;
     cursor.expect("first")?;
     cursor.expect("by")?;
     let columns = cursor.list(Cursor::name)?;
@@ -137,7 +140,8 @@ fn search(cursor: &mut Cursor) -> Result<Box<SearchClause>, SqlError> {
 }
 
 fn cycle(cursor: &mut Cursor) -> Result<Box<CycleClause>, SqlError> {
-    let (word, columns) = (cursor.label()?, cursor.list(Cursor::name)?);
+    let word = cursor.label()?;
+    let columns = cursor.list(Cursor::name)?;
     cursor.expect("set")?;
     let mark = cursor.name()?;
     let mut values = [true, false].map(|truth| Expr {

@@ -16,7 +16,8 @@ use crate::grammar::expr::{json, xml};
 
 /// Whether the next call is such a table. Without COLUMNS, `json_table` is the name of a routine.
 pub(super) fn is_next(cursor: &Cursor) -> bool {
-    let (mut depth, mut at) = (usize::from(cursor.at_word("json_table")), 2);
+    let mut depth = usize::from(cursor.at_word("json_table"));
+    let mut at = 2;
     while 0 < depth
         && let Some(token) = cursor.peek_at(at)
     {
@@ -35,15 +36,16 @@ pub(super) fn is_next(cursor: &Cursor) -> bool {
 /// Parses the table with its alias.
 pub(super) fn table(cursor: &mut Cursor, lateral: bool) -> Result<DocumentTable, SqlError> {
     let read = if cursor.at_word("xmltable") { xml_table } else { json_table };
-    let own = TableAlias { name: cursor.label()?, columns: Vec::new() };
-    let table = cursor.enclosed(|cursor| read(cursor, own))?;
+    let default_alias = TableAlias { name: cursor.label()?, columns: Vec::new() };
+    let table = cursor.enclosed(|cursor| read(cursor, default_alias))?;
     Ok(DocumentTable { alias: alias(cursor)?.unwrap_or(table.alias), lateral, ..table })
 }
 
 fn json_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, SqlError> {
     let document = cursor.expr().and_then(|value| json::formatted(cursor, value))?;
     cursor.expect_token(&Token::Comma)?;
-    let (path, mut list) = (cursor.expr()?, JsonColumns::default());
+    let path = cursor.expr()?;
+    let mut list = JsonColumns::default();
     if !matches!(path.kind, ExprKind::Literal(Literal::String(_))) {
         return Err(unsupported("a path of JSON_TABLE that is no string constant", path.position));
     }
@@ -57,7 +59,8 @@ fn json_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, S
             return Err(syntax_error("invalid ON ERROR behavior".to_owned(), position));
         }
     };
-    let (paths, columns) = (list.paths, list.columns.into_iter().flatten().collect());
+    let paths = list.paths;
+    let columns = list.columns.into_iter().flatten().collect();
     Ok(DocumentTable {
         is_xml: false,
         lateral: false,
@@ -112,17 +115,17 @@ impl JsonColumns {
             self.add_path(cursor, path, level)?;
             return self.read(cursor);
         }
-        let mut own = self.name(cursor).and_then(|name| column(cursor, name, level))?;
-        if own.clauses.returning.is_some() {
-            own.clauses.format = json::format(cursor)?;
-            own.is_test = own.clauses.format.is_none() && cursor.eat("exists");
-            own.path = cursor.eat("path").then(|| string(cursor)).transpose()?;
-            if !own.is_test {
-                json::wrapper(cursor, &mut own.clauses)?;
+        let mut new_column = self.name(cursor).and_then(|name| column(cursor, name, level))?;
+        if new_column.clauses.returning.is_some() {
+            new_column.clauses.format = json::format(cursor)?;
+            new_column.is_test = new_column.clauses.format.is_none() && cursor.eat("exists");
+            new_column.path = cursor.eat("path").then(|| string(cursor)).transpose()?;
+            if !new_column.is_test {
+                json::wrapper(cursor, &mut new_column.clauses)?;
             }
-            own.clauses.behaviors = json::behaviors(cursor)?;
+            new_column.clauses.behaviors = json::behaviors(cursor)?;
         }
-        self.columns[level].push(own);
+        self.columns[level].push(new_column);
         Ok(())
     }
 }
@@ -135,15 +138,16 @@ fn string(cursor: &mut Cursor) -> Result<Expr, SqlError> {
 /// Parses a type or FOR ORDINALITY.
 fn column(cursor: &mut Cursor, name: Name, level: usize) -> Result<DocumentColumn, SqlError> {
     let (path, is_test, is_required, clauses) = Default::default();
-    let mut own = DocumentColumn { name, level, path, is_test, is_required, clauses };
+    let mut column = DocumentColumn { name, level, path, is_test, is_required, clauses };
     if !cursor.eat_all(&["for", "ordinality"]) {
-        own.clauses.returning = Some(cursor.type_name()?);
+        column.clauses.returning = Some(cursor.type_name()?);
     }
-    Ok(own)
+    Ok(column)
 }
 
 fn xml_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, SqlError> {
-    let (mut passing, mut names) = (Vec::new(), BTreeSet::new());
+    let mut passing = Vec::new();
+    let mut names = BTreeSet::new();
     if cursor.second_is_open() && cursor.eat("xmlnamespaces") {
         passing = cursor.parens(|cursor| match cursor.at_word("default") {
             true => Err(SqlError::unsupported("DEFAULT namespace")),
@@ -153,9 +157,12 @@ fn xml_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, Sq
     }
     let [path, document] = xml::path_and_document(cursor)?;
     cursor.expect("columns")?;
-    let (paths, columns) = (vec![(path, 0)], cursor.list(xml_column)?);
-    if let Some(name) =
-        columns.iter().map(|own| &own.name).find(|own| !names.insert(own.text.clone()))
+    let paths = vec![(path, 0)];
+    let columns = cursor.list(xml_column)?;
+    if let Some(name) = columns
+        .iter()
+        .map(|column| &column.name)
+        .find(|column_name| !names.insert(column_name.text.clone()))
     {
         return Err(syntax_error(format!("column name \"{name}\" is not unique"), name.position));
     }
@@ -173,18 +180,20 @@ fn xml_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, Sq
 }
 
 fn xml_column(cursor: &mut Cursor) -> Result<DocumentColumn, SqlError> {
-    let (mut own, mut has_null) = (cursor.name().and_then(|name| column(cursor, name, 0))?, false);
-    while own.clauses.returning.is_some() {
-        if own.path.is_none() && cursor.eat("path") {
-            own.path = Some(cursor.restricted_expr()?);
-        } else if own.clauses.behaviors[0].is_none() && cursor.eat("default") {
-            own.clauses.behaviors[0] = Some(JsonBehavior::Default(cursor.restricted_expr()?));
+    let mut new_column = cursor.name().and_then(|name| column(cursor, name, 0))?;
+    let mut has_null = false;
+    while new_column.clauses.returning.is_some() {
+        if new_column.path.is_none() && cursor.eat("path") {
+            new_column.path = Some(cursor.restricted_expr()?);
+        } else if new_column.clauses.behaviors[0].is_none() && cursor.eat("default") {
+            new_column.clauses.behaviors[0] =
+                Some(JsonBehavior::Default(cursor.restricted_expr()?));
         } else if !has_null && matches!(cursor.keyword(), "not" | "null") {
-            (own.is_required, has_null) = (cursor.eat("not"), true);
+            (new_column.is_required, has_null) = (cursor.eat("not"), true);
             cursor.expect("null")?;
         } else {
             break;
         }
     }
-    Ok(own)
+    Ok(new_column)
 }

@@ -55,6 +55,8 @@ fn join(cursor: &mut Cursor, left: TableRef) -> Result<Join, SqlError> {
         kind
     };
     cursor.expect("join")?;
+
+    // NATURAL and CROSS joins have no condition.
     if is_natural || kind == JoinKind::Cross {
         let constraint = if is_natural { JoinConstraint::Natural } else { JoinConstraint::None };
         return Ok(Join {
@@ -75,6 +77,8 @@ fn join(cursor: &mut Cursor, left: TableRef) -> Result<Join, SqlError> {
             JoinConstraint::Using(cursor.parens(Cursor::name)?)
         }
     };
+
+    // In `USING (…) AS name`, the alias names the shared columns.
     let has_alias = matches!(constraint, JoinConstraint::Using(_)) && cursor.eat("as");
     let shared_alias = has_alias.then(|| cursor.name()).transpose()?;
     Ok(Join { kind, left, right, constraint, shared_alias, alias: None })
@@ -86,6 +90,8 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
     if cursor.peek_is_open() {
         return parentheses(cursor, lateral);
     }
+
+    // In ROWS FROM, each call can have its own column definition list.
     if cursor.eat_all(&["rows", "from"]) {
         let calls = cursor.parens(|cursor| {
             let call = table_call(cursor)?;
@@ -93,24 +99,24 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
         })?;
         let (calls, types): (_, Vec<_>) = calls.into_iter().unzip();
         let mut item = functions(cursor, lateral, calls)?;
-        if let TableRef::Function(own) = &mut item
+        if let TableRef::Function(function) = &mut item
             && types.iter().any(|list| !list.is_empty())
         {
-            if let Some(second) = own.types.first() {
+            if let Some(second) = function.types.first() {
                 return Err(syntax_error(
                     "multiple column definition lists are not allowed for the same function",
                     second[0].0.position,
                 ));
             }
-            own.types = types;
+            function.types = types;
         }
         return Ok(item);
     }
     if cursor.at_word("cast") {
         let call = table_cast(cursor)?;
         return match functions(cursor, lateral, vec![call])? {
-            TableRef::Function(own) if own.alias.is_none() => {
-                Err(unsupported("CAST in FROM without an alias", own.position()))
+            TableRef::Function(function) if function.alias.is_none() => {
+                Err(unsupported("CAST in FROM without an alias", function.position()))
             }
             item => Ok(item),
         };
@@ -122,6 +128,8 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
         let call = table_call(cursor)?;
         return functions(cursor, lateral, vec![call]);
     }
+
+    // The item is a table or a view, which cannot be LATERAL.
     let (name, only) = relation(cursor)?;
     if lateral {
         return Err(cursor.unexpected());
@@ -179,8 +187,11 @@ pub(super) fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError>
 /// Parses an item of a column definition list.
 fn definition(cursor: &mut Cursor) -> Result<(Name, TypeName), SqlError> {
     let column = (cursor.name()?, cursor.type_name()?);
-    if cursor.collation()?.is_some_and(|own| {
-        !matches!(&*own.name().text, "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic")
+    if cursor.collation()?.is_some_and(|collation| {
+        !matches!(
+            &*collation.name().text,
+            "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic"
+        )
     }) {
         return Err(cursor.unsupported("this collation in a column definition list"));
     }
@@ -194,7 +205,8 @@ fn functions(
     calls: Vec<FunctionCall>,
 ) -> Result<TableRef, SqlError> {
     let ordinality = cursor.eat_all(&["with", "ordinality"]);
-    let (mut alias, mut types) = (None, Vec::new());
+    let mut alias = None;
+    let mut types = Vec::new();
     if cursor.eat("as") || cursor.at_name() {
         let is_unnamed = cursor.peek_is_open();
         let name = if is_unnamed { calls[0].name.name().clone() } else { cursor.name()? };
@@ -226,7 +238,8 @@ fn sampled(
     alias: Option<TableAlias>,
 ) -> Result<TableRef, SqlError> {
     let position = name.position();
-    let (method, percent) = (cursor.name()?, cursor.enclosed(Cursor::expr)?);
+    let method = cursor.name()?;
+    let percent = cursor.enclosed(Cursor::expr)?;
     if !matches!(&*method.text, "system" | "bernoulli") {
         let message = format!("tablesample method {method} does not exist");
         return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).at(method.position));

@@ -29,6 +29,8 @@ pub(super) fn select(cursor: &mut Cursor, into: &mut IntoClause) -> Result<SetBo
         true => Distinct::All,
         false => Distinct::No,
     };
+
+    // The select list may be empty, except after DISTINCT.
     let is_empty = matches!(distinct, Distinct::No) && at_end_of_list(cursor);
     let items = if is_empty { Vec::new() } else { cursor.list(item)? };
     if cursor.at_word("into") {
@@ -40,8 +42,11 @@ pub(super) fn select(cursor: &mut Cursor, into: &mut IntoClause) -> Result<SetBo
         };
         *into = target(cursor)?;
     }
-    let (from, filter) = (cursor.list_after(&["from"], table)?, cursor.expr_after("where")?);
+    let from = cursor.list_after(&["from"], table)?;
+    let filter = cursor.expr_after("where")?;
     let position = cursor.position();
+
+    // GROUP BY DISTINCT becomes one item that wraps all keys.
     let group_by = if cursor.eat_all(&["group", "by", "distinct"]) {
         let kind =
             ExprKind::GroupingSets { kind: GroupingKind::Distinct, items: cursor.list(group_key)? };
@@ -75,10 +80,14 @@ pub(crate) fn returning(cursor: &mut Cursor) -> Result<Returning, SqlError> {
     if !cursor.eat("returning") {
         return Ok(Returning::default());
     }
-    let (mut versions, mut is_named) = (Vec::new(), [false; 2]);
+    let mut versions = Vec::new();
+    let mut is_named = [false; 2];
+
+    // `WITH (OLD AS a, NEW AS b)` names the versions of the row.
     if cursor.eat("with") {
         versions = cursor.parens(|cursor| {
-            let (position, is_new) = (cursor.position(), cursor.choose(&WORDS)?);
+            let position = cursor.position();
+            let is_new = cursor.choose(&WORDS)?;
             if std::mem::replace(&mut is_named[usize::from(is_new)], true) {
                 let word = if is_new { "NEW" } else { "OLD" };
                 return Err(syntax_error(
@@ -90,9 +99,14 @@ pub(crate) fn returning(cursor: &mut Cursor) -> Result<Returning, SqlError> {
             Ok(ReturnedVersion { name: cursor.name()?, is_new, is_given: true })
         })?;
     }
-    let (first, items) = (cursor.index(), cursor.list(item)?);
-    for (word, is_new) in WORDS.into_iter().filter(|own| !is_named[usize::from(own.1)]) {
-        let is_word = |at| matches!(&cursor.parser.token_at(at).token, Token::Word(own) if own.value.eq_ignore_ascii_case(word));
+
+    // A version without a given name is available as `old` or `new`. It is added only if that word occurs.
+    let first = cursor.index();
+    let items = cursor.list(item)?;
+    for (word, is_new) in
+        WORDS.into_iter().filter(|version_word| !is_named[usize::from(version_word.1)])
+    {
+        let is_word = |at| matches!(&cursor.parser.token_at(at).token, Token::Word(token_word) if token_word.value.eq_ignore_ascii_case(word));
         if (first..cursor.index()).any(is_word) {
             versions.push(ReturnedVersion {
                 name: Name::new(word, true, 0),
@@ -112,7 +126,8 @@ fn at_end_of_list(cursor: &Cursor) -> bool {
 }
 
 fn item(cursor: &mut Cursor) -> Result<SelectItem, SqlError> {
-    let (position, is_name) = (cursor.position(), !cursor.peek_is_open());
+    let position = cursor.position();
+    let is_name = !cursor.peek_is_open();
     if cursor.eat_token(&Token::Mul) {
         return Ok(SelectItem::Star { table: None, position });
     }

@@ -28,7 +28,7 @@ struct Written {
 impl Written {
     /// Records an option. Fails if it was given before.
     fn note(&mut self, name: &str, position: u32) -> Result<(), SqlError> {
-        if self.names.iter().any(|own| own == name) {
+        if self.names.iter().any(|earlier_name| earlier_name == name) {
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "conflicting or redundant options")
                 .at(position));
         }
@@ -44,6 +44,8 @@ fn refused(message: impl Into<String>) -> SqlError {
 /// Parses `COPY …`.
 pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("copy")?;
+
+    // The old syntax allows BINARY before the table.
     let is_binary = cursor.at_word("binary") && cursor.peek_word_at(1).is_some();
     if is_binary {
         cursor.skip(1);
@@ -57,6 +59,8 @@ pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         endpoint(cursor, "stdout")?;
         false
     };
+
+    // Parse the options, in parentheses or in the old syntax.
     let format = is_binary.then_some(CopyFormat::Binary);
     let mut written = Written { format, ..Written::default() };
     if let Some(first) = cursor.peek() {
@@ -76,11 +80,14 @@ pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             }
         }
     }
+
+    // Check the clauses against the direction and the format.
     if cursor.at_word("where") && !from_stdin {
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "WHERE clause not allowed with COPY TO")
             .at(cursor.position()));
     }
-    let (filter, forced) = (cursor.expr_after("where")?, std::mem::take(&mut written.forced));
+    let filter = cursor.expr_after("where")?;
+    let forced = std::mem::take(&mut written.forced);
     let options = complete_options(written, from_stdin)?;
     for (kind, _) in &forced {
         if options.format != CopyFormat::Csv {
@@ -199,6 +206,8 @@ fn boolean(cursor: &mut Cursor, option: &str) -> Result<bool, SqlError> {
 fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError> {
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
     let position = cursor.position();
+
+    // The FORCE options consist of several words.
     for kind in [CopyForce::Quote, CopyForce::NotNull, CopyForce::Null] {
         if cursor.eat_all(&Vec::from_iter(kind.words().split(' '))) {
             let takes_all = kind == CopyForce::Quote && cursor.eat_token(&Token::Mul);
@@ -208,6 +217,8 @@ fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
             return written.note(kind.words(), position);
         }
     }
+
+    // CSV and BINARY both set the format, so they conflict with each other.
     written.note(if name == "csv" || name == "binary" { "format" } else { &name }, position)?;
     match name.as_str() {
         "csv" => written.format = Some(CopyFormat::Csv),

@@ -22,6 +22,8 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         format: ExplainFormat::Text,
         statement: Statement::Checkpoint,
     };
+
+    // A parenthesis opens the options unless a query begins in it.
     let options =
         cursor.peek_is_open() && cursor.peek_word_at(1).is_some_and(|word| !is_query_word(&word));
     if options {
@@ -30,6 +32,8 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         explain.analyze = cursor.eat("analyze") || cursor.eat("analyse");
         explain.verbose = cursor.eat("verbose");
     }
+
+    // Only some kinds of statements can be explained.
     match cursor.peek_word().as_deref() {
         Some(
             "select" | "with" | "values" | "table" | "insert" | "update" | "delete" | "merge"
@@ -40,6 +44,8 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         _ => return Err(cursor.unexpected()),
     }
     let misplaced = cursor.unexpected();
+
+    // For a statement that contains a query, explain the query. REFRESH has no plan to show.
     explain.statement = match grammar::statement(cursor)? {
         Statement::DeclareCursor(declare) => Statement::Query(declare.query),
         Statement::CreateTableAs(create) => {
@@ -47,10 +53,10 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             explain.create = Some(Statement::CreateTableAs(create));
             source
         }
-        Statement::Object(own) => match &*own {
+        Statement::Object(object_statement) => match &*object_statement {
             ObjectStatement::CreateMaterialized { view, .. } => {
                 let query = crate::parse_query(&view.query)?;
-                explain.create = Some(Statement::Object(own));
+                explain.create = Some(Statement::Object(object_statement));
                 Statement::Query(query.into())
             }
             ObjectStatement::Refresh { .. } => {
@@ -93,6 +99,8 @@ fn option(cursor: &mut Cursor, explain: &mut Explain) -> Result<(), SqlError> {
         };
         return Ok(());
     }
+
+    // All other options are Boolean. An option without a value is on.
     let on = match value.as_str() {
         "" | "true" | "on" | "1" => true,
         "false" | "off" | "0" => false,

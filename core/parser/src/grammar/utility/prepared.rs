@@ -12,6 +12,7 @@ pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, Sq
     cursor.skip(1);
     match word {
         "prepare" => {
+            // TRANSACTION is the name of a statement if AS or a list of types follows it.
             if cursor.keyword_at(1) != "as" && !cursor.second_is_open() && cursor.eat("transaction")
             {
                 return Ok(Statement::PrepareTransaction(cursor.string()?));
@@ -41,6 +42,7 @@ pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, Sq
             Ok(Statement::Execute { name, args })
         }
         _ => {
+            // In DEALLOCATE, PREPARE is optional. As the last word, it is the name of the statement.
             if cursor.peek_at(1).is_some() {
                 cursor.eat("prepare");
             }

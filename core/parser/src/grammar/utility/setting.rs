@@ -40,6 +40,8 @@ pub(super) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         SettingScope::Session
     };
+
+    // The special forms below become assignments to ordinary parameters.
     if cursor.eat_all(&["time", "zone"]) {
         let value = time_zone(cursor)?;
         return Ok(Statement::Set(Setting { name: "timezone".to_owned(), value, scope }));
@@ -71,9 +73,12 @@ pub(super) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Ok(Statement::Set(Setting { name, value, scope }));
     }
     if cursor.eat_all(&["xml", "option"]) {
-        let value = Some(cursor.choose(&["document", "content"].map(|own| (own, own)))?.to_owned());
+        let value =
+            Some(cursor.choose(&["document", "content"].map(|word| (word, word)))?.to_owned());
         return Ok(Statement::Set(Setting { name: "xmloption".to_owned(), value, scope }));
     }
+
+    // The general form is `name {= | TO} {DEFAULT | values}`. A list becomes one text.
     let name = parameter(cursor)?;
     cursor.refuse(&["FROM CURRENT"])?;
     if !cursor.eat_token(&Token::Eq) {

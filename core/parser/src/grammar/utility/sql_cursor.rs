@@ -28,7 +28,10 @@ pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, Sq
 
 fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let name = cursor.name()?;
-    let (mut binary, mut scroll) = (false, Scroll::Unspecified);
+    let mut binary = false;
+    let mut scroll = Scroll::Unspecified;
+
+    // The options before the word CURSOR may come in any order.
     while !cursor.eat("cursor") {
         let position = cursor.position();
         let wanted = if cursor.eat_all(&["no", "scroll"]) {
@@ -54,6 +57,8 @@ fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         cursor.eat_all(&["without", "hold"]);
     }
     cursor.expect("for")?;
+
+    // Only a query may follow. A statement that begins with WITH can still turn out to write.
     match cursor.peek_word().as_deref() {
         Some("select" | "with" | "values" | "table") => {}
         None if cursor.peek_is_open() => {}
@@ -70,6 +75,8 @@ fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 fn direction(cursor: &mut Cursor) -> Result<FetchDirection, SqlError> {
     // A word alone is the name of a cursor.
     let word = if cursor.peek_at(1).is_some() { cursor.peek_word() } else { None };
+
+    // All directions become a count of rows. A negative count goes backwards, or counts from the end.
     let direction = match word.as_deref() {
         Some("next") => FetchDirection::Forward(1),
         Some("prior") => FetchDirection::Forward(-1),

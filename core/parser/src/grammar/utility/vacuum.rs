@@ -19,7 +19,7 @@ pub(super) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         vacuum.analyze = cursor.eat("analyze") || cursor.eat("analyse");
     }
     vacuum.tables = tables(cursor)?;
-    if !vacuum.analyze && vacuum.tables.iter().any(|own| !own.1.is_empty()) {
+    if !vacuum.analyze && vacuum.tables.iter().any(|table| !table.1.is_empty()) {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "ANALYZE option must be specified when a column list is provided",
@@ -44,7 +44,8 @@ pub(super) fn analyze(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 /// Parses `REINDEX [(options)] {INDEX | TABLE | SCHEMA | DATABASE | SYSTEM} [CONCURRENTLY] name`.
 pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let (mut concurrently, mut verbose) = (false, false);
+    let mut concurrently = false;
+    let mut verbose = false;
     let options = if cursor.peek_is_open() { cursor.parens(named_value)? } else { Vec::new() };
     for (Name { text, position }, value) in options {
         let wrong = |message: String| SqlError::new(sqlstate::SYNTAX_ERROR, message);
@@ -66,6 +67,8 @@ pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             _ => return Err(wrong(format!("unrecognized REINDEX option \"{text}\"")).at(position)),
         }
     }
+
+    // SYSTEM is parsed as DATABASE with a flag.
     let is_system = cursor.at_word("system");
     let kind = cursor.choose(&[
         ("index", ObjectKind::Index),

@@ -86,7 +86,8 @@ pub(super) fn parse(
         let detail = "Array value must start with \"{\" or dimension information.";
         return Err(malformed(text, detail));
     };
-    let (mut chars, mut elements) = (inside.chars().peekable(), Vec::new());
+    let mut chars = inside.chars().peekable();
+    let mut elements = Vec::new();
     let shape = nested(&mut chars, &mut elements, text, element.delimiter(), 1)?;
     if !declared.is_empty() && declared != shape {
         return Err(malformed(text, "Specified array dimensions do not match array contents."));
@@ -110,11 +111,13 @@ pub(super) fn parse(
 
 /// Removes `[low:high]…=`, and returns the lower bound and the length of each dimension.
 fn take_bounds(rest: &mut &str, whole: &str) -> Result<(Vec<i32>, Vec<usize>), SqlError> {
-    let (mut lows, mut shape) = (Vec::new(), Vec::new());
+    let mut lows = Vec::new();
+    let mut shape = Vec::new();
     while let Some(after) = rest.strip_prefix('[') {
         if lows.len() == DIMENSIONS_MAX {
             return Err(too_many_dimensions());
         }
+        // Read `[low:high]` or `[high]`. The lower bound is 1 by default.
         let is_end = |c: char| !c.is_ascii_digit() && !"+-:".contains(c);
         let (inner, after) = after.split_at(after.find(is_end).unwrap_or(after.len()));
         let (low, high) = inner.split_once(':').unwrap_or(("1", inner));
@@ -134,6 +137,8 @@ fn take_bounds(rest: &mut &str, whole: &str) -> Result<(Vec<i32>, Vec<usize>), S
         lows.push(low);
         shape.push(high.abs_diff(low) as usize + 1);
     }
+
+    // An equals sign separates the bounds from the elements.
     if !lows.is_empty() {
         *rest = rest
             .strip_prefix('=')
@@ -153,6 +158,7 @@ fn split(
     let before = items.len();
     let unexpected_end = || malformed(whole, "Unexpected end of input.");
     loop {
+        // Skip white space. A closing brace before the first element ends an empty list.
         while chars.next_if(|c| c.is_ascii_whitespace()).is_some() {}
         match chars.peek() {
             Some('}') if items.len() == before => {
@@ -163,6 +169,7 @@ fn split(
             Some(_) => {}
             None => return Err(unexpected_end()),
         }
+        // Read one element up to a delimiter or the closing brace. `kept_len` excludes trailing white space.
         let mut item = Element { text: String::new(), quoted: false };
         let mut kept_len = 0;
         let closed = loop {
@@ -198,6 +205,7 @@ fn split(
             }
         };
         item.text.truncate(kept_len);
+        // An empty element needs quotes.
         if item.text.is_empty() && !item.quoted {
             let found = if closed { '}' } else { delimiter };
             return Err(malformed(whole, &format!("Unexpected \"{found}\" character.")));

@@ -28,10 +28,10 @@ impl LargeReference {
 
     /// Returns the reference that [`RowDecoder::decode_lazily`] has left in a column of this type.
     pub fn in_column(value: &Datum, ty: &DataType) -> Option<Self> {
-        if let Datum::Uuid(own) = value
+        if let Datum::Uuid(bits) = value
             && ty.may_be_large()
         {
-            Some(Self(*own))
+            Some(Self(*bits))
         } else {
             None
         }
@@ -50,10 +50,10 @@ impl LargeReference {
 
     /// Reads the next field if it is a reference. Its type has a variable length.
     fn take(reader: &mut Reader<'_>) -> Option<Self> {
-        let (own, rest) =
+        let (bytes, rest) =
             reader.rest().strip_prefix(&[0xff, 0xff, 0xff, 0xff, 0x0f])?.split_first_chunk()?;
         *reader = Reader::new(rest);
-        Some(Self(u128::from_be_bytes(*own)))
+        Some(Self(u128::from_be_bytes(*bytes)))
     }
 }
 
@@ -109,14 +109,14 @@ impl RowDecoder {
                     return super::skip_field(reader, super::fixed_len(ty));
                 }
                 let start = row.len() - reader.rest().len();
-                let own = match LargeReference::take(reader) {
-                    Some(own) => LargeField::Reference(own),
+                let large_field = match LargeReference::take(reader) {
+                    Some(reference) => LargeField::Reference(reference),
                     None => {
                         let len = reader.blob(limit::ROW_BYTES_MAX)?.len();
                         LargeField::Value(&row[row.len() - reader.rest().len() - len..][..len])
                     }
                 };
-                all.push((at, own, start..row.len() - reader.rest().len()));
+                all.push((at, large_field, start..row.len() - reader.rest().len()));
                 Ok(())
             },
         )?;
@@ -132,11 +132,13 @@ impl RowDecoder {
         let all = if has_references(row) { self.large_fields(row)? } else { Vec::new() };
         Ok(all
             .into_iter()
-            .filter_map(
-                |(at, field, _)| {
-                    if let LargeField::Reference(own) = field { Some((at, own)) } else { None }
-                },
-            )
+            .filter_map(|(at, field, _)| {
+                if let LargeField::Reference(reference) = field {
+                    Some((at, reference))
+                } else {
+                    None
+                }
+            })
             .collect())
     }
 
@@ -146,7 +148,8 @@ impl RowDecoder {
         row: &'a [u8],
         mut replace: impl FnMut(usize, LargeField<'a>) -> LargeField<'a>,
     ) -> Result<Vec<u8>, CodecError> {
-        let (mut out, mut copied) = (vec![ValueHeader::decode(row)?.0.flags & !flag::LARGE], 1);
+        let mut out = vec![ValueHeader::decode(row)?.0.flags & !flag::LARGE];
+        let mut copied = 1;
         for (at, field, place) in self.large_fields(row)? {
             out.extend_from_slice(&row[copied..place.start]);
             copied = place.end;
@@ -155,7 +158,7 @@ impl RowDecoder {
                     out.reserve(8 + bytes.len() + (row.len() - copied).min(LARGE_BYTES));
                     put_blob(&mut out, bytes)
                 }
-                LargeField::Reference(own) => own.encode(&mut out),
+                LargeField::Reference(reference) => reference.encode(&mut out),
             }
         }
         out.extend_from_slice(&row[copied..]);
@@ -176,7 +179,7 @@ impl RowDecoder {
                     _ => None,
                 };
                 reference
-                    .map_or_else(|| field.datum(), |own| Ok(Datum::Uuid(own.0)))
+                    .map_or_else(|| field.datum(), |reference| Ok(Datum::Uuid(reference.0)))
                     .map(|value| out.push(value))
             },
         )

@@ -43,8 +43,8 @@ pub(crate) fn check_dimensions(ty: CompoundType, count: usize) -> Result<(), Sql
     }
     match ty.length {
         _ if count == 0 => wrong(&format!("{name} must have at least 1 dimension")),
-        Some(own) if own as usize != count => {
-            wrong(&format!("expected {own} dimensions, not {count}"))
+        Some(expected) if expected as usize != count => {
+            wrong(&format!("expected {expected} dimensions, not {count}"))
         }
         _ => Ok(()),
     }
@@ -68,7 +68,8 @@ fn to_bits(ty: u32, number: f32) -> u32 {
     if ty != oid::HALFVEC {
         return number.to_bits();
     }
-    let (units, bits) = (number.abs() / HALF_UNIT, number.abs().to_bits());
+    let units = number.abs() / HALF_UNIT;
+    let bits = number.abs().to_bits();
     let half = match units < 1024.0 {
         true => units.round_ties_even() as u32,
         // The biases of the two exponents differ by 112.
@@ -102,8 +103,8 @@ fn append(ty: u32, all: impl Iterator<Item = u32>, out: &mut Vec<u8>) {
 /// Reads what [`append`] has written. `decode` converts each item to its IEEE 754 form.
 fn read(ty: u32, bytes: &[u8], decode: impl Fn(u32) -> u32) -> Vec<f32> {
     work::charge_bytes(bytes.len());
-    let half = |own: &[u8; 2]| of_half(decode(u32::from(u16::from_be_bytes(*own)) << 16));
-    let single = |own: &[u8; 4]| f32::from_bits(decode(u32::from_be_bytes(*own)));
+    let half = |chunk: &[u8; 2]| of_half(decode(u32::from(u16::from_be_bytes(*chunk)) << 16));
+    let single = |chunk: &[u8; 4]| f32::from_bits(decode(u32::from_be_bytes(*chunk)));
     match ty {
         oid::HALFVEC => bytes.as_chunks().0.iter().map(half).collect(),
         _ => bytes.as_chunks().0.iter().map(single).collect(),
@@ -113,14 +114,19 @@ fn read(ty: u32, bytes: &[u8], decode: impl Fn(u32) -> u32) -> Vec<f32> {
 /// Creates a value. A negative zero becomes zero.
 pub(crate) fn datum(ty: CompoundType, all: &[f32]) -> Result<Datum, SqlError> {
     check_dimensions(ty, all.len())?;
-    if let Some(own) = all.iter().find(|own| !rounded(ty.oid, **own).is_finite()) {
-        check_finite(ty.oid, *own)?;
+    if let Some(element) = all.iter().find(|element| !rounded(ty.oid, **element).is_finite()) {
+        check_finite(ty.oid, *element)?;
         let mut text = String::new();
-        write_f32(&mut text, *own, 1);
+        write_f32(&mut text, *element, 1);
         return Err(out_of_range(ty.oid, &text));
     }
-    let (mut bytes, bits) = (Vec::new(), all.iter().map(|own| to_bits(ty.oid, *own)));
-    append(ty.oid, bits.map(|own| if SIGN < own { !own } else { own | SIGN }), &mut bytes);
+    let mut bytes = Vec::new();
+    let bits = all.iter().map(|element| to_bits(ty.oid, *element));
+    append(
+        ty.oid,
+        bits.map(|pattern| if SIGN < pattern { !pattern } else { pattern | SIGN }),
+        &mut bytes,
+    );
     Ok(Compound::datum(ty.oid, vec![Datum::Bytea(bytes.into())]))
 }
 
@@ -183,9 +189,11 @@ pub(super) fn cast(
         }
     };
     match to.oid {
-        oid::SPARSEVEC => {
-            sparse::datum(to, all.len(), &Vec::from_iter((0..).zip(all).filter(|own| own.1 != 0.0)))
-        }
+        oid::SPARSEVEC => sparse::datum(
+            to,
+            all.len(),
+            &Vec::from_iter((0..).zip(all).filter(|entry| entry.1 != 0.0)),
+        ),
         _ => datum(to, &all),
     }
 }
@@ -202,7 +210,7 @@ pub(super) fn write(vector: &Compound, out: &mut String) {
 pub(super) fn send(vector: &Compound, out: &mut Vec<u8>) {
     let all = elements(vector);
     out.extend([all.len() as u16, 0].into_iter().flat_map(u16::to_be_bytes));
-    append(vector.oid, all.into_iter().map(|own| to_bits(vector.oid, own)), out);
+    append(vector.oid, all.into_iter().map(|element| to_bits(vector.oid, element)), out);
 }
 
 /// Returns `None` if the bytes are malformed.

@@ -36,7 +36,8 @@ pub(crate) fn pairs(map: &Compound) -> impl Iterator<Item = (Datum, Datum)> {
 
 /// Returns the bytes that PostgreSQL hashes: the number of pairs, the end of each key and value, and their texts.
 pub(crate) fn image(map: &Compound) -> Vec<u8> {
-    let (mut words, mut texts) = (vec![map.items(0).len() as u32], Vec::new());
+    let mut words = vec![map.items(0).len() as u32];
+    let mut texts = Vec::new();
     for part in pairs(map).flat_map(<[Datum; 2]>::from) {
         texts.extend(part.as_str().unwrap_or_default().bytes());
         words.push(texts.len() as u32 | u32::from(part.is_null()) << 30);
@@ -47,7 +48,8 @@ pub(crate) fn image(map: &Compound) -> Vec<u8> {
 
 pub(super) fn parse(text: &str) -> Result<Datum, SqlError> {
     let wrong = || SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error in hstore");
-    let (mut rest, mut pairs) = (text.trim_start(), Vec::new());
+    let mut rest = text.trim_start();
+    let mut pairs = Vec::new();
     while !rest.is_empty() {
         let key =
             take_quoted(&mut rest, '"', |c| c == '=' || c.is_whitespace()).ok_or_else(wrong)?;
@@ -85,7 +87,8 @@ pub(super) fn send(map: &Compound, out: &mut Vec<u8>) {
 }
 
 pub(super) fn receive(bytes: &[u8]) -> Option<Datum> {
-    let (mut reader, mut pairs) = (Reader::new(bytes), Vec::new());
+    let mut reader = Reader::new(bytes);
+    let mut pairs = Vec::new();
     for _ in 0..reader.u32().ok()? {
         let key = read_sized(&DataType::Text, &mut reader).ok().filter(|key| !key.is_null())?;
         pairs.push((key, read_sized(&DataType::Text, &mut reader).ok()?));

@@ -66,8 +66,8 @@ impl Level<'_> {
             Some((0, LEVELS_MAX)) if self.words.is_empty() => String::new(),
             Some((low, high)) if low == high => format!("{{{low}}}"),
             Some((low, high)) => {
-                let shown = |own: usize, default| {
-                    if own == default { String::new() } else { own.to_string() }
+                let shown = |count: usize, default| {
+                    if count == default { String::new() } else { count.to_string() }
                 };
                 format!("{{{},{}}}", shown(low, 0), shown(high, LEVELS_MAX))
             }
@@ -154,7 +154,8 @@ impl<'a> PathParser<'a> {
                 count: self.count()?.or(Some((0, LEVELS_MAX))),
             });
         }
-        let (is_negated, mut words) = (self.eat('!'), Vec::new());
+        let is_negated = self.eat('!');
+        let mut words = Vec::new();
         while words.is_empty() || self.eat('|') {
             if LEVELS_MAX <= words.len() {
                 let message = "lquery level has too many variants";
@@ -184,10 +185,10 @@ impl<'a> PathParser<'a> {
         let digits = self.take(|c| c.is_ascii_digit());
         let (state, problem) = match digits.parse::<u16>().map(usize::from) {
             _ if digits.is_empty() => return Ok(None),
-            Ok(own) if least <= own => return Ok(Some(own)),
-            Ok(own) => (
+            Ok(number) if least <= number => return Ok(Some(number)),
+            Ok(number) => (
                 sqlstate::SYNTAX_ERROR,
-                format!("Low limit ({least}) is greater than high limit ({own})"),
+                format!("Low limit ({least}) is greater than high limit ({number})"),
             ),
             Err(_) => (
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -215,7 +216,7 @@ fn search(text: &str) -> Result<TextQuery, SqlError> {
 
 fn search_text(query: &TextQuery, is_enclosed: bool) -> String {
     let both = |pair: &[TextQuery; 2], sign: &str| {
-        pair.each_ref().map(|own| search_text(own, false)).join(sign)
+        pair.each_ref().map(|operand| search_text(operand, false)).join(sign)
     };
     match query {
         TextQuery::Word(word, ..) => with_flags(word),
@@ -235,10 +236,12 @@ fn any_matches(words: &[&str], labels: &[&str], allowance: &Allowance) -> Result
         allowance.spend(1 + (word.len() * label.len() / 64) as u64)?;
         let [has_parts, ignores_case, is_prefix] = FLAGS.map(|flag| word.contains(flag));
         let [word, label] = [word.trim_end_matches(FLAGS), label]
-            .map(|own| if ignores_case { lower_case(own) } else { own.to_owned() });
+            .map(|spelling| if ignores_case { lower_case(spelling) } else { spelling.to_owned() });
         let divides = |c: char| has_parts && c == '_';
         let is_found = |part: &str| {
-            label.split(divides).any(|own| own == part || is_prefix && own.starts_with(part))
+            label
+                .split(divides)
+                .any(|label_part| label_part == part || is_prefix && label_part.starts_with(part))
         };
         if word.split(divides).all(|part| part.is_empty() || is_found(part)) {
             return Ok(true);
@@ -256,8 +259,8 @@ pub(crate) fn matches(
     let labels = labels(path);
     allowance.spend(query.text().len() as u64 / 4)?;
     if query.oid == oid::LTXTQUERY {
-        let lookup = |own: &TextQuery| {
-            any_matches(own.word().as_slice(), &labels, allowance)
+        let lookup = |operand: &TextQuery| {
+            any_matches(operand.word().as_slice(), &labels, allowance)
                 .map(|found| Vec::from_iter(found.then(Vec::new)))
         };
         return search(query.text())?.holds(&lookup, allowance);
@@ -265,7 +268,8 @@ pub(crate) fn matches(
     // The numbers of labels that the levels so far can match, in ascending order.
     let mut ends = vec![0];
     for level in levels(query.text())? {
-        let ((low, high), mut end) = (level.count.unwrap_or((1, 1)), 0);
+        let (low, high) = level.count.unwrap_or((1, 1));
+        let mut end = 0;
         for start in std::mem::take(&mut ends) {
             end = usize::max(end, start);
             while end < labels.len().min(start + high)

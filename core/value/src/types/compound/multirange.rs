@@ -25,22 +25,27 @@ impl RangeSet {
     /// Converts a range or a multirange.
     pub(crate) fn of(value: &Compound) -> Self {
         let Some(member) = member_oid(value.oid) else {
-            let range = Some(RangeValue::of(value)).filter(|own| !own.is_empty());
+            let range = Some(RangeValue::of(value)).filter(|range| !range.is_empty());
             return Self { member: value.oid, ranges: Vec::from_iter(range) };
         };
         work::charge(value.items(0).len() as u64);
-        Self { member, ranges: value.items(0).iter().filter_map(|own| own.get().ok()).collect() }
+        Self {
+            member,
+            ranges: value.items(0).iter().filter_map(|element| element.get().ok()).collect(),
+        }
     }
 
     /// Converts only those ranges of a value that have values between two edges. It finds them by a binary search.
     pub(crate) fn within(value: &Compound, span: &RangeValue) -> Self {
         let Some(member) = member_oid(value.oid) else { return Self::of(value) };
-        let range = |own: &Datum| own.get::<RangeValue>().ok();
+        let range = |element: &Datum| element.get::<RangeValue>().ok();
         let all = value.items(0);
-        let all =
-            &all[all.partition_point(|own| range(own).is_some_and(|own| own.high <= span.low))..];
-        let all =
-            &all[..all.partition_point(|own| range(own).is_some_and(|own| own.low < span.high))];
+        let all = &all[all.partition_point(|element| {
+            range(element).is_some_and(|stored_range| stored_range.high <= span.low)
+        })..];
+        let all = &all[..all.partition_point(|element| {
+            range(element).is_some_and(|stored_range| stored_range.low < span.high)
+        })];
         work::charge(1 + all.len() as u64);
         Self { member, ranges: all.iter().filter_map(range).collect() }
     }
@@ -49,9 +54,9 @@ impl RangeSet {
     pub(crate) fn union(mut member: u32, values: &[Datum]) -> Result<Datum, SqlError> {
         let mut ranges = Vec::new();
         for value in values {
-            let own = Self::of(value.get()?);
-            member = own.member;
-            ranges.extend(own.ranges);
+            let set = Self::of(value.get()?);
+            member = set.member;
+            ranges.extend(set.ranges);
         }
         work::charge(ranges.len() as u64 * u64::from(ranges.len().max(2).ilog2()) / 4);
         ranges.sort_by(|a, b| a.low.cmp(&b.low));
@@ -75,22 +80,25 @@ impl RangeSet {
     }
 
     pub(crate) fn intersection(&self, with: &Self) -> Self {
-        let (mut mine, mut theirs, mut ranges) = (&self.ranges[..], &with.ranges[..], Vec::new());
+        let mut mine = &self.ranges[..];
+        let mut theirs = &with.ranges[..];
+        let mut ranges = Vec::new();
         while let ([a, after_a @ ..], [b, after_b @ ..]) = (mine, theirs) {
             let both = RangeValue {
                 low: (&b.low).max(&a.low).clone(),
                 high: (&a.high).min(&b.high).clone(),
             };
-            ranges.extend(Some(both).filter(|own| !own.is_empty()));
+            ranges.extend(Some(both).filter(|overlap| !overlap.is_empty()));
             if a.high < b.high { mine = after_a } else { theirs = after_b }
         }
         Self { member: self.member, ranges }
     }
 
     pub(crate) fn without(&self, removed: &Self) -> Self {
-        let lows =
-            [RangeEdge::Start].into_iter().chain(removed.ranges.iter().map(|own| own.high.clone()));
-        let highs = removed.ranges.iter().map(|own| own.low.clone()).chain([RangeEdge::End]);
+        let lows = [RangeEdge::Start]
+            .into_iter()
+            .chain(removed.ranges.iter().map(|range| range.high.clone()));
+        let highs = removed.ranges.iter().map(|range| range.low.clone()).chain([RangeEdge::End]);
         let gaps = lows.zip(highs).map(|(low, high)| RangeValue { low, high });
         self.intersection(&Self { member: self.member, ranges: gaps.collect() })
     }
@@ -98,11 +106,11 @@ impl RangeSet {
     /// Creates a multirange. Fails with 54000 if it is too large.
     pub(crate) fn datum(self) -> Result<Datum, SqlError> {
         let mut items = ArrayBuilder::default();
-        self.ranges.into_iter().try_for_each(|own| items.push(own.datum(self.member)))?;
+        self.ranges.into_iter().try_for_each(|range| items.push(range.datum(self.member)))?;
         let oid = RANGES
             .iter()
-            .find(|own| own[0] == self.member)
-            .map_or(oid::ANYMULTIRANGE, |own| own[2]);
+            .find(|family| family[0] == self.member)
+            .map_or(oid::ANYMULTIRANGE, |family| family[2]);
         Ok(Compound::datum(oid, vec![items.into_array(DataType::compound(self.member))]))
     }
 }
@@ -118,6 +126,8 @@ pub(crate) fn parse(
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     };
     let member = family.value_oid();
+
+    // A single range has its own parser.
     if family.range == *ty {
         return range::parse(member, &family.bound, whole, context);
     }
@@ -126,12 +136,15 @@ pub(crate) fn parse(
         SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message).detail(detail)
     };
     let ended = || wrong("Unexpected end of input.");
+
+    // A multirange is a list of ranges in braces, separated by commas.
     let mut rest = whole
         .trim_ascii()
         .strip_prefix('{')
         .ok_or_else(|| wrong("Missing left brace."))?
         .trim_ascii();
-    let (mut ranges, mut size) = (Vec::new(), InputSize::default());
+    let mut ranges = Vec::new();
+    let mut size = InputSize::default();
     while !rest.starts_with('}') {
         if !ranges.is_empty() && !rest.is_empty() {
             rest = rest
@@ -139,6 +152,7 @@ pub(crate) fn parse(
                 .ok_or_else(|| wrong("Expected comma or end of multirange."))?
                 .trim_ascii();
         }
+        // Find the end of the range, which is in brackets or is the word `empty`.
         let start = rest;
         if rest.is_empty() || rest.starts_with(['[', '(']) {
             take_field(&mut rest, ")]").ok_or_else(ended)?;
@@ -154,6 +168,8 @@ pub(crate) fn parse(
     if rest != "}" {
         return Err(wrong("Junk after closing right brace."));
     }
+
+    // Sort the ranges, and join those that overlap or touch.
     RangeSet::union(member, &ranges)
 }
 
@@ -165,7 +181,8 @@ pub(crate) fn receive(ty: &DataType, bytes: &[u8]) -> Option<Result<Datum, SqlEr
         return range::receive(member, &family.bound, bytes);
     }
     let (count, rest) = bytes.split_first_chunk()?;
-    let (mut reader, mut size) = (Reader::new(rest), InputSize::default());
+    let mut reader = Reader::new(rest);
+    let mut size = InputSize::default();
     let next = |_| size.counted(read_sized(&family.range, &mut reader)?);
     match (0..u32::from_be_bytes(*count)).map(next).collect::<Result<Vec<_>, _>>() {
         Ok(all) if !reader.is_empty() || all.iter().any(Datum::is_null) => None,
@@ -188,5 +205,5 @@ pub(super) fn write(
 
 pub(super) fn send(value: &Compound, out: &mut Vec<u8>) {
     out.extend((value.items(0).len() as u32).to_be_bytes());
-    value.items(0).iter().for_each(|own| own.write_sized(&own.natural_type(), out));
+    value.items(0).iter().for_each(|range| range.write_sized(&range.natural_type(), out));
 }

@@ -75,12 +75,16 @@ impl InetAddress {
 
 pub(super) fn parse(ty: u32, text: &str) -> Result<Datum, SqlError> {
     let wrong = || invalid(if ty == oid::CIDR { "cidr" } else { "inet" }, text);
+
+    // Parse the address as IPv6, or else as IPv4.
     let (host, prefix) =
         text.split_once('/').map_or((text, None), |(host, prefix)| (host, Some(prefix)));
     let mut value = match host.parse::<core::net::Ipv6Addr>() {
         Ok(host) => InetAddress { is_v6: true, address: host.to_bits(), prefix: 128 },
         Err(_) => parse_v4(host).ok_or_else(wrong)?,
     };
+
+    // Determine the length of the prefix. `given` is the number of bits that the address has in the text.
     let given = value.prefix;
     if let Some(prefix) = prefix {
         value.prefix =
@@ -97,6 +101,8 @@ pub(super) fn parse(ty: u32, text: &str) -> Result<Datum, SqlError> {
     } else {
         value.prefix = value.width();
     }
+
+    // An `inet` must give the bytes of its network, and a `cidr` must have no host bits.
     if ty == oid::INET && given / 8 < value.prefix / 8 {
         return Err(wrong());
     }
@@ -171,9 +177,9 @@ fn groups(text: &str) -> (char, Vec<&str>) {
 pub(super) fn parse_mac(text: &str) -> Result<Datum, SqlError> {
     let (separator, all) = groups(text);
     let bytes: Option<Vec<u8>> =
-        match (separator, Vec::from_iter(all.iter().map(|own| own.len())).as_slice()) {
+        match (separator, Vec::from_iter(all.iter().map(|group| group.len())).as_slice()) {
             (':' | '-', [_, _, _, _, _, _]) => {
-                all.iter().map(|own| u8::from_str_radix(own, 16).ok()).collect()
+                all.iter().map(|group| u8::from_str_radix(group, 16).ok()).collect()
             }
             (':' | '-', [6, 6] | [12]) | ('.' | '-', [4, 4, 4]) => decode_hex(&all.concat()).ok(),
             _ => None,
@@ -183,8 +189,10 @@ pub(super) fn parse_mac(text: &str) -> Result<Datum, SqlError> {
 
 pub(super) fn parse_long_mac(text: &str) -> Result<Datum, SqlError> {
     let (_, all) = groups(text);
-    let is_whole = |own: &&str| {
-        !own.is_empty() && own.len().is_multiple_of(2) && own.bytes().all(|c| c.is_ascii_hexdigit())
+    let is_whole = |group: &&str| {
+        !group.is_empty()
+            && group.len().is_multiple_of(2)
+            && group.bytes().all(|c| c.is_ascii_hexdigit())
     };
     let bytes = decode_hex(&all.concat()).ok().filter(|_| all.iter().all(is_whole));
     bytes.and_then(|bytes| mac(oid::MACADDR8, &bytes)).ok_or_else(|| invalid("macaddr8", text))

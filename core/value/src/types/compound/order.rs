@@ -54,7 +54,7 @@ impl DataType {
     /// Whether the type, an element or a field is `tsquery`.
     pub fn has_tsquery(&self) -> bool {
         match self {
-            Self::Compound(own) => own.oid == oid::TSQUERY,
+            Self::Compound(compound_type) => compound_type.oid == oid::TSQUERY,
             Self::Array(element) => element.has_tsquery(),
             Self::Row(row) => row.types().any(Self::has_tsquery),
             _ => false, // has no parts
@@ -68,11 +68,11 @@ impl Datum {
     pub fn without_weights(&self) -> Self {
         let all = |parts: &[Self]| parts.iter().map(Self::without_weights).collect();
         match self {
-            Self::Compound(own) if own.oid == oid::TSQUERY => {
-                Compound::datum(own.oid, vec![Self::text(&own.unweighted_text())])
+            Self::Compound(query) if query.oid == oid::TSQUERY => {
+                Compound::datum(query.oid, vec![Self::text(&query.unweighted_text())])
             }
-            Self::Array(own) => own.with_items(own.element.clone(), all(&own.items)),
-            Self::Record(own) => Record::datum(&own.ty, all(&own.values)),
+            Self::Array(array) => array.with_items(array.element.clone(), all(&array.items)),
+            Self::Record(record) => Record::datum(&record.ty, all(&record.values)),
             other => other.clone(),
         }
     }
@@ -97,7 +97,7 @@ fn compare_maps(left: &Compound, right: &Compound) -> Ordering {
             .flat_map(|(key, value)| [key.as_str(), value.as_str()])
     }
     let bytes = |map| strings(map).flatten().flat_map(str::bytes);
-    let lengths = |map| strings(map).map(|own| (own.map_or(0, str::len), own.is_none()));
+    let lengths = |map| strings(map).map(|string| (string.map_or(0, str::len), string.is_none()));
     bytes(left)
         .cmp(bytes(right))
         .then(left.items(0).len().cmp(&right.items(0).len()))
@@ -108,7 +108,8 @@ fn compare_maps(left: &Compound, right: &Compound) -> Ordering {
 fn compare_vectors(left: &Compound, right: &Compound) -> Ordering {
     let entries = |vector| {
         tsvector::entries(vector, "").map(|(word, all)| {
-            let positions = Vec::from_iter(all.iter().map(|own| (own & POSITION, *own)));
+            let positions =
+                Vec::from_iter(all.iter().map(|position| (position & POSITION, *position)));
             (all.is_empty(), word, Reverse((all.len(), positions)))
         })
     };
@@ -165,7 +166,9 @@ fn node_rank(query: &TextQuery) -> NodeRank {
 
 /// Returns PostgreSQL's legacy CRC-32. It uses the table of the reflected algorithm, but shifts to the left.
 fn checksum(word: &str) -> i32 {
-    let entry = |at: u32| (0..8).fold(at, |own, _| (own >> 1) ^ ((own & 1) * 0xedb8_8320));
+    let entry = |at: u32| {
+        (0..8).fold(at, |remainder, _| (remainder >> 1) ^ ((remainder & 1) * 0xedb8_8320))
+    };
     !word.bytes().fold(u32::MAX, |sum, byte| entry((sum >> 24) ^ u32::from(byte)) ^ (sum << 8))
         as i32
 }

@@ -25,7 +25,7 @@ pub(super) fn parse(text: &str) -> Result<Datum, SqlError> {
     };
     let position =
         text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
-    position.map(|own| datum(oid::PG_LSN, own)).ok_or_else(|| invalid("pg_lsn", text))
+    position.map(|lsn| datum(oid::PG_LSN, lsn)).ok_or_else(|| invalid("pg_lsn", text))
 }
 
 /// Parses an `xid8` as C's `strtoull` does: in any radix, and up to the first character that is no digit.
@@ -40,7 +40,9 @@ pub(crate) fn parse_xid(text: &str) -> u64 {
     let append =
         |sum: u64, digit: u32| sum.checked_mul(u64::from(radix))?.checked_add(digit.into());
     let number = digits.chars().map_while(|c| c.to_digit(radix)).try_fold(0, append);
-    number.map_or(u64::MAX, |own| if text.starts_with('-') { own.wrapping_neg() } else { own })
+    number.map_or(u64::MAX, |magnitude| {
+        if text.starts_with('-') { magnitude.wrapping_neg() } else { magnitude }
+    })
 }
 
 /// Parses `(block,offset)`. A block may be written as a negative number of 32 bits.

@@ -28,12 +28,12 @@ pub const RANGES: [[u32; 3]; 6] = [
 
 /// Returns the type of the bounds, or `None` if the OID is no built-in range type.
 pub fn subtype(oid: u32) -> Option<DataType> {
-    DataType::from_oid(RANGES.iter().find(|own| own[0] == oid)?[1], -1)
+    DataType::from_oid(RANGES.iter().find(|family| family[0] == oid)?[1], -1)
 }
 
 /// Returns the OID of the ranges in a multirange, or `None` if the OID is that of another value.
 pub fn member_oid(multirange: u32) -> Option<u32> {
-    let built_in = RANGES.iter().find(|own| own[2] == multirange).map(|own| own[0]);
+    let built_in = RANGES.iter().find(|family| family[2] == multirange).map(|family| family[0]);
     built_in.or((multirange == oid::ANYMULTIRANGE).then_some(oid::ANYRANGE))
 }
 
@@ -64,7 +64,7 @@ impl DataType {
             _ => return None,
         };
         let [range, bound, multirange] =
-            *RANGES.iter().find(|own| own[0] == ty.oid || own[2] == ty.oid)?;
+            *RANGES.iter().find(|family| family[0] == ty.oid || family[2] == ty.oid)?;
         Some(RangeFamily {
             bound: Self::from_oid(bound, -1)?,
             range: Self::compound(range),
@@ -297,6 +297,7 @@ pub(super) fn receive(oid: u32, ty: &DataType, bytes: &[u8]) -> Option<Result<Da
     let mut bound = |infinite: u8| {
         if flags & infinite != 0 { Some(Datum::Null) } else { read_sized(ty, &mut reader).ok() }
     };
-    let (lower, upper) = ((bound(8)?, flags & 2 != 0), (bound(16)?, flags & 4 != 0));
+    let lower = (bound(8)?, flags & 2 != 0);
+    let upper = (bound(16)?, flags & 4 != 0);
     reader.is_empty().then(|| checked(oid, lower, upper))
 }

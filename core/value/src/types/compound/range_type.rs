@@ -61,14 +61,14 @@ impl DefinedRange {
     /// Returns the bounds of all ranges in a value.
     pub fn bounds(&self, value: &super::Compound) -> Vec<Datum> {
         let ranges = match value.parts.first().filter(|_| self.is_multirange) {
-            Some(all) => Vec::from_iter(all.listed().iter().filter_map(|own| {
-                let Datum::Compound(own) = own else { return None };
-                Some(range::RangeValue::of(own))
+            Some(all) => Vec::from_iter(all.listed().iter().filter_map(|element| {
+                let Datum::Compound(compound) = element else { return None };
+                Some(range::RangeValue::of(compound))
             })),
             None => vec![range::RangeValue::of(value)],
         };
-        let all = ranges.into_iter().flat_map(|own| [own.low.value(), own.high.value()]);
-        all.filter(|own| !own.is_null()).collect()
+        let all = ranges.into_iter().flat_map(|range| [range.low.value(), range.high.value()]);
+        all.filter(|bound| !bound.is_null()).collect()
     }
 
     /// Converts the binary format of the protocol to a value.

@@ -42,7 +42,8 @@ pub(crate) fn parse_bits(ty: CompoundType, text: &str, explicit: bool) -> Result
         })?;
         bits.extend((0..width).rev().map(|at| if digit >> at & 1 == 1 { '1' } else { '0' }));
     }
-    let (found, length) = (bits.len(), ty.length.map_or(bits.len(), |length| length as usize));
+    let found = bits.len();
+    let length = ty.length.map_or(bits.len(), |length| length as usize);
     if !explicit && ty.oid == oid::BIT && found != length {
         let message = format!("bit string length {found} does not match type bit({length})");
         return Err(SqlError::new(SqlState::new("22026"), message));
@@ -118,14 +119,16 @@ pub(super) fn parse_timetz(text: &str, context: &ParseContext<'_>) -> Result<Dat
 
 pub(super) fn write_timetz(value: &Compound, out: &mut String) {
     write_time(out, local_time(value));
-    let (sign, offset) = (if 0 < value.number(1) { '-' } else { '+' }, value.number(1).abs());
+    let sign = if 0 < value.number(1) { '-' } else { '+' };
+    let offset = value.number(1).abs();
     let text = format!("{sign}{:02}:{:02}:{:02}", offset / 3_600, offset / 60 % 60, offset % 60);
     out.push_str(text.trim_end_matches(":00"));
 }
 
 pub(super) fn receive_timetz(bytes: &[u8]) -> Option<Datum> {
     let (local, west) = bytes.split_first_chunk()?;
-    let (local, west) = (i64::from_be_bytes(*local), i32::from_be_bytes(west.try_into().ok()?));
+    let local = i64::from_be_bytes(*local);
+    let west = i32::from_be_bytes(west.try_into().ok()?);
     ((0..=DAY_MICROS).contains(&local) && i64::from(west).abs() < OFFSET_END)
         .then(|| timetz(local, west))
 }
@@ -147,14 +150,16 @@ pub(crate) fn cast_into(
         (Datum::Compound(address), _, oid::INET | oid::CIDR) => {
             InetAddress::of(address).datum(to.oid)
         }
-        (Datum::Compound(own), _, to) if is_geometric(own.oid) && is_geometric(to) => {
+        (Datum::Compound(figure), _, to) if is_geometric(figure.oid) && is_geometric(to) => {
             value.get::<Figure>()?.converted(to)?.datum()
         }
-        (Datum::Compound(own), _, to) if member_oid(to) == Some(own.oid) => {
-            RangeSet::of(own).datum()?
+        (Datum::Compound(range), _, to) if member_oid(to) == Some(range.oid) => {
+            RangeSet::of(range).datum()?
         }
-        (Datum::Compound(own), _, oid::MACADDR | oid::MACADDR8) if own.oid != oid::CITEXT => {
-            super::network::cast_mac(own, to.oid)?
+        (Datum::Compound(address), _, oid::MACADDR | oid::MACADDR8)
+            if address.oid != oid::CITEXT =>
+        {
+            super::network::cast_mac(address, to.oid)?
         }
         (_, Some(number), oid::REGCONFIG | oid::REGDICTIONARY) => {
             object_value(to.oid, number as u32)

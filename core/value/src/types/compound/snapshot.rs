@@ -7,10 +7,12 @@ use crate::datum::Datum;
 
 /// Creates a value from the bounds and the running transactions. Returns `None` unless these ascend within the bounds.
 fn datum(ty: u32, mut numbers: impl Iterator<Item = Option<i64>>) -> Option<Datum> {
-    let (low, high) = (numbers.next()??, numbers.next()??);
-    let (mut text, mut last) = (format!("{low}:{high}:"), None);
+    let low = numbers.next()??;
+    let high = numbers.next()??;
+    let mut text = format!("{low}:{high}:");
+    let mut last = None;
     for number in numbers {
-        let number = number.filter(|own| (last.unwrap_or(low)..high).contains(own))?;
+        let number = number.filter(|number| (last.unwrap_or(low)..high).contains(number))?;
         if last.replace(number) != Some(number) {
             text += &format!("{number},");
         }
@@ -22,14 +24,14 @@ fn datum(ty: u32, mut numbers: impl Iterator<Item = Option<i64>>) -> Option<Datu
 
 /// Returns both bounds, followed by the running transactions.
 pub(crate) fn numbers(value: &Compound) -> impl Iterator<Item = i64> {
-    value.text().split([':', ',']).filter_map(|own| own.parse().ok())
+    value.text().split([':', ',']).filter_map(|digits| digits.parse().ok())
 }
 
 pub(super) fn parse(ty: u32, text: &str) -> Result<Datum, SqlError> {
     let parts = text.split_once(':').and_then(|(low, rest)| Some((low, rest.split_once(':')?)));
     let value = parts.and_then(|(low, (high, running))| {
         let all = [low, high].into_iter().chain(running.split_terminator(','));
-        datum(ty, all.map(|own| own.trim_start().parse().ok()))
+        datum(ty, all.map(|digits| digits.trim_start().parse().ok()))
     });
     value.ok_or_else(|| {
         SqlError::new(
@@ -47,6 +49,6 @@ pub(super) fn send(value: &Compound, out: &mut Vec<u8>) {
 pub(super) fn receive(ty: u32, bytes: &[u8]) -> Option<Datum> {
     let (count, rest) = bytes.split_first_chunk()?;
     let (all, []) = rest.as_chunks() else { return None };
-    datum(ty, all.iter().map(|own| Some(i64::from_be_bytes(*own))))
+    datum(ty, all.iter().map(|chunk| Some(i64::from_be_bytes(*chunk))))
         .filter(|_| all.len() == u32::from_be_bytes(*count) as usize + 2)
 }

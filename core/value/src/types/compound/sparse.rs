@@ -25,8 +25,9 @@ pub(crate) fn datum(
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
     }
     check_dimensions(ty, dimensions)?;
-    let (mut bytes, mut last) = (Vec::new(), None);
-    for &(at, number) in all.iter().filter(|own| own.1 != 0.0) {
+    let mut bytes = Vec::new();
+    let mut last = None;
+    for &(at, number) in all.iter().filter(|entry| entry.1 != 0.0) {
         check_finite(ty.oid, number)?;
         match last.replace(at).cmp(&Some(at)) {
             _ if dimensions <= at as usize => return wrong("sparsevec index out of bounds"),
@@ -56,7 +57,7 @@ pub(crate) fn entries(vector: &Compound) -> Vec<SparseEntry> {
 /// Returns all elements. The caller has checked their number.
 pub(super) fn expanded(vector: &Compound) -> Vec<f32> {
     let mut rest = entries(vector).into_iter().peekable();
-    let element = |at| rest.next_if(|own| own.0 == at).map_or(0.0, |own| own.1);
+    let element = |at| rest.next_if(|entry| entry.0 == at).map_or(0.0, |entry| entry.1);
     (0..dimensions(vector) as u32).map(element).collect()
 }
 
@@ -65,18 +66,24 @@ pub(crate) fn merged(
     left: &[SparseEntry],
     right: &[SparseEntry],
 ) -> impl Iterator<Item = (u32, [f32; 2])> {
-    let (mut left, mut right) = (left.iter().peekable(), right.iter().peekable());
+    let mut left = left.iter().peekable();
+    let mut right = right.iter().peekable();
     std::iter::from_fn(move || {
-        let at =
-            left.peek().map(|own| own.0).into_iter().chain(right.peek().map(|own| own.0)).min()?;
-        let both = [left.next_if(|own| own.0 == at), right.next_if(|own| own.0 == at)];
-        Some((at, both.map(|own| own.map_or(0.0, |own| own.1))))
+        let at = left
+            .peek()
+            .map(|entry| entry.0)
+            .into_iter()
+            .chain(right.peek().map(|entry| entry.0))
+            .min()?;
+        let both = [left.next_if(|entry| entry.0 == at), right.next_if(|entry| entry.0 == at)];
+        Some((at, both.map(|entry| entry.map_or(0.0, |entry| entry.1))))
     })
 }
 
 /// Compares the elements, and then the dimensions.
 pub(super) fn compare(left: &Compound, right: &Compound) -> Ordering {
-    let (first, second) = (dimensions(left), dimensions(right));
+    let first = dimensions(left);
+    let second = dimensions(right);
     merged(&entries(left), &entries(right))
         .find(|(at, [a, b])| a != b && (*at as usize) < first.min(second))
         .map_or(first.cmp(&second), |(_, [a, b])| a.total_cmp(&b))
@@ -84,17 +91,18 @@ pub(super) fn compare(left: &Compound, right: &Compound) -> Ordering {
 
 pub(super) fn parse(ty: CompoundType, text: &str) -> Result<Datum, SqlError> {
     let malformed = || invalid("sparsevec", text);
-    let integer = |own: &str| match own.trim().parse::<i128>() {
+    let integer = |digits: &str| match digits.trim().parse::<i128>() {
         Ok(number) => Ok(number.clamp(0, u32::MAX.into()) as u32),
         Err(_) => Err(malformed()),
     };
     let parts = text.trim().strip_prefix('{').and_then(|rest| rest.split_once('}'));
-    let ((list, rest), mut all) = (parts.ok_or_else(malformed)?, Vec::new());
+    let (list, rest) = parts.ok_or_else(malformed)?;
+    let mut all = Vec::new();
     for item in items(list) {
         let (at, number) = item.split_once(':').ok_or_else(malformed)?;
         all.push((integer(at)?.wrapping_sub(1), parse_element(ty.oid, number, text)?));
     }
-    all.sort_by_key(|own| own.0);
+    all.sort_by_key(|entry| entry.0);
     let count = rest
         .trim()
         .strip_prefix('/')
@@ -117,8 +125,8 @@ pub(super) fn send(vector: &Compound, out: &mut Vec<u8>) {
     out.extend(
         [dimensions(vector) as u32, all.len() as u32, 0].into_iter().flat_map(u32::to_be_bytes),
     );
-    out.extend(all.iter().flat_map(|own| own.0.to_be_bytes()));
-    out.extend(all.iter().flat_map(|own| own.1.to_be_bytes()));
+    out.extend(all.iter().flat_map(|entry| entry.0.to_be_bytes()));
+    out.extend(all.iter().flat_map(|entry| entry.1.to_be_bytes()));
 }
 
 /// Returns `None` if the bytes are malformed.
@@ -127,8 +135,10 @@ pub(super) fn receive(ty: CompoundType, bytes: &[u8]) -> Option<Result<Datum, Sq
         return None;
     };
     let (positions, numbers) = rest.split_at_checked(u32::from_be_bytes(*count) as usize)?;
-    let all = Vec::from_iter(positions.iter().zip(numbers).map(|(position, number)| entry(position, number)));
-    (positions.len() == numbers.len()).then(|| match all.iter().any(|own| own.1 == 0.0) {
+    let all = Vec::from_iter(
+        positions.iter().zip(numbers).map(|(position, number)| entry(position, number)),
+    );
+    (positions.len() == numbers.len()).then(|| match all.iter().any(|entry| entry.1 == 0.0) {
         true => wrong("binary representation of sparsevec cannot contain zero values"),
         false => datum(ty, u32::from_be_bytes(*dimensions) as usize, &all),
     })

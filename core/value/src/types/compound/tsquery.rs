@@ -123,6 +123,7 @@ impl QueryParser<'_> {
     }
 
     fn operand(&mut self) -> Result<Piece, SqlError> {
+        // An operand is a negation, a query in parentheses, or a word.
         if self.eat('!') {
             self.count()?;
             let inner = self.operand()?;
@@ -142,6 +143,8 @@ impl QueryParser<'_> {
                 format!("no operand in tsquery: \"{}\"", self.text),
             ));
         }
+
+        // Read the word and its flags: weights, and `*` for a prefix.
         let word =
             take_quoted(&mut self.rest, '\'', |c| ":&|!()<".contains(c) || c.is_whitespace());
         let word = word.filter(|word| !word.is_empty()).ok_or_else(|| self.wrong())?;
@@ -152,6 +155,8 @@ impl QueryParser<'_> {
         }
         let weights =
             flags.chars().filter_map(tsvector::weight).fold(0, |bits, weight| bits | 1 << weight);
+
+        // A configuration may split the word into several lexemes, which form a phrase.
         let lexemes = match self.configuration {
             Some(configuration) => configuration.lexemes(&word)?,
             None => vec![Some(word)],
@@ -222,7 +227,8 @@ struct Matches {
 impl TextQuery {
     /// Returns all nodes: each operator before its right and its left operand.
     pub(crate) fn nodes(&self) -> Vec<&Self> {
-        let (mut nodes, mut open) = (Vec::new(), vec![self]);
+        let mut nodes = Vec::new();
+        let mut open = vec![self];
         while let Some(node) = open.pop() {
             nodes.push(node);
             match node {
@@ -238,7 +244,7 @@ impl TextQuery {
 
     /// Returns the text, in parentheses if the operator's precedence is below `least`.
     pub(crate) fn text(&self, least: u8) -> String {
-        let (pair, sign, own) = match self {
+        let (pair, sign, precedence) = match self {
             Self::Word(word, weights, prefix) => {
                 let letters = "ABCD"
                     .chars()
@@ -258,9 +264,12 @@ impl TextQuery {
             Self::Phrase(pair, 1) => (pair, "<->".to_owned(), 3),
             Self::Phrase(pair, distance) => (pair, format!("<{distance}>"), 3),
         };
-        let text =
-            format!("{} {sign} {}", pair[0].text(own), pair[1].text(own + u8::from(own == 3)));
-        if own < least { format!("( {text} )") } else { text }
+        let text = format!(
+            "{} {sign} {}",
+            pair[0].text(precedence),
+            pair[1].text(precedence + u8::from(precedence == 3))
+        );
+        if precedence < least { format!("( {text} )") } else { text }
     }
 
     /// Returns the word of an operand.
@@ -308,8 +317,10 @@ impl TextQuery {
     ) -> Result<bool, SqlError> {
         let lookup = |word: &Self| {
             let mut all = word.occurrences(vector, allowance)?;
-            all.retain(|own| own.is_empty() || own.iter().any(|at| word.accepts(*at)));
-            all.iter_mut().for_each(|own| own.retain(|at| word.accepts(*at)));
+            all.retain(|positions| {
+                positions.is_empty() || positions.iter().any(|at| word.accepts(*at))
+            });
+            all.iter_mut().for_each(|positions| positions.retain(|at| word.accepts(*at)));
             Ok(all)
         };
         self.holds(&lookup, allowance)
@@ -340,6 +351,7 @@ impl TextQuery {
         lookup: OperandPositions<'_>,
         allowance: &Allowance,
     ) -> Result<Option<Matches>, SqlError> {
+        // Words and negations return here. The other operators combine the matches of two operands.
         let (left, right) = match self {
             Self::Word(..) => {
                 let all = lookup(self)?;
@@ -361,6 +373,8 @@ impl TextQuery {
                 (pair[0].places(lookup, allowance)?, pair[1].places(lookup, allowance)?)
             }
         };
+
+        // If one operand is undecided, AND and a phrase still fail when the other has no match.
         let (Some(left), Some(right)) = (&left, &right) else {
             return Ok(left
                 .or(right)
@@ -370,7 +384,10 @@ impl TextQuery {
         if !(matches!(self, Self::Or(_)) || left.is_any() && right.is_any()) {
             return Ok(Some(Matches::default()));
         }
-        let [before, after] = [left, right].map(|own| if own.is_any() { own.width } else { 0 });
+
+        // Shift the positions of both operands to the end of the combined match.
+        let [before, after] =
+            [left, right].map(|operand| if operand.is_any() { operand.width } else { 0 });
         let (width, shift) = match self {
             Self::Phrase(_, distance) => (before + u32::from(*distance) + after, 0),
             _ => (before.max(after), before.saturating_sub(after)),
@@ -378,8 +395,11 @@ impl TextQuery {
         let lefts: BTreeSet<u32> = left.ends.iter().map(|at| at + width - before).collect();
         let rights: BTreeSet<u32> = right.ends.iter().map(|at| at + shift).collect();
         allowance.spend((lefts.len() + rights.len()) as u64)?;
+
+        // Combine the positions. A negated result lists those at which it does not match.
         let holds = |a: bool, b: bool| {
-            let (a, b) = (a != left.is_negated, b != right.is_negated);
+            let a = a != left.is_negated;
+            let b = b != right.is_negated;
             if let Self::Or(_) = self { a || b } else { a && b }
         };
         let is_negated = holds(false, false);

@@ -24,7 +24,8 @@ pub(crate) fn of_texts<'a>(
     configuration: TextConfiguration,
     texts: impl IntoIterator<Item = &'a str>,
 ) -> Result<Datum, SqlError> {
-    let (mut all, mut position) = (Lexemes::new(), 0);
+    let mut all = Lexemes::new();
+    let mut position = 0;
     let allowance = Allowance::begin();
     for text in texts {
         allowance.spend(1)?;
@@ -93,8 +94,10 @@ pub(super) fn parse(text: &str) -> Result<Lexemes, SqlError> {
     check_length(text.len() / 4)?;
     let wrong =
         || SqlError::new(sqlstate::SYNTAX_ERROR, format!("syntax error in tsvector: \"{text}\""));
-    let (mut rest, mut lexemes) = (text.trim_start(), Lexemes::new());
+    let mut rest = text.trim_start();
+    let mut lexemes = Lexemes::new();
     while !rest.is_empty() {
+        // Read a lexeme. A repeated one adds to the positions that it already has.
         let is_quoted = rest.starts_with('\'');
         let word = take_quoted(&mut rest, '\'', |c| is_quoted || c == ':' || c.is_whitespace());
         let positions =
@@ -103,6 +106,7 @@ pub(super) fn parse(text: &str) -> Result<Lexemes, SqlError> {
             rest = rest.trim_start();
             continue;
         }
+        // Read its positions, each with an optional weight. The two highest bits store the weight.
         let (list, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         for item in list[1..].split(',') {
             let letters = item.trim_start_matches(|c: char| c.is_ascii_digit());
@@ -147,7 +151,8 @@ pub(super) fn send(vector: &Compound, out: &mut Vec<u8>) {
 }
 
 pub(super) fn receive(bytes: &[u8]) -> Option<Lexemes> {
-    let (mut reader, mut lexemes) = (Reader::new(bytes), Lexemes::new());
+    let mut reader = Reader::new(bytes);
+    let mut lexemes = Lexemes::new();
     for _ in 0..reader.u32().ok()? {
         let len = memchr::memchr(0, reader.rest())?;
         let word = std::str::from_utf8(&reader.take(len + 1).ok()?[..len]).ok()?;

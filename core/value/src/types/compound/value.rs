@@ -121,6 +121,8 @@ impl CompoundType {
     /// Converts the binary format of the protocol to a value.
     pub fn receive(self, bytes: &[u8]) -> Result<Datum, SqlError> {
         let zone = Zone::utc();
+
+        // Some binary forms contain text or are converted to text, which the parser then checks.
         let parse = |text: &str| self.parse(text, false, &EvalContext::new(&zone).moment());
         let value = match (self.oid, bytes) {
             (oid::XML | oid::CITEXT | oid::REFCURSOR, text)
@@ -133,9 +135,10 @@ impl CompoundType {
             (oid::MONEY, _) => {
                 Some(Compound::datum(self.oid, vec![read_binary(&DataType::Int8, bytes)?]))
             }
-            (oid::PG_LSN | oid::XID8, _) => {
-                bytes.try_into().ok().map(|own| position::datum(self.oid, u64::from_be_bytes(own)))
-            }
+            (oid::PG_LSN | oid::XID8, _) => bytes
+                .try_into()
+                .ok()
+                .map(|word_bytes| position::datum(self.oid, u64::from_be_bytes(word_bytes))),
             (oid::TIMETZ, _) => simple::receive_timetz(bytes),
             (oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT, _) => snapshot::receive(self.oid, bytes),
             (oid::TID, _) => position::receive_tid(bytes),
@@ -206,9 +209,9 @@ impl Compound {
             (oid::PG_LSN, _) => out.push_str(&format!("{:X}/{:X}", self.number(0), self.number(1))),
             (oid::TIMETZ, _) => simple::write_timetz(self, out),
             (oid::TID, _) => out.push_str(&format!("({},{})", self.number(0), self.number(1))),
-            (ty, _) if is_geometric(ty) => {
-                out.extend(Figure::of(self).map(|own| own.text(options.style.extra_float_digits)))
-            }
+            (ty, _) if is_geometric(ty) => out.extend(
+                Figure::of(self).map(|figure| figure.text(options.style.extra_float_digits)),
+            ),
             (oid::XID8, _) => out.push_str(&position::of(self).to_string()),
             (oid::MACADDR | oid::MACADDR8, [Datum::Bytea(bytes)]) => {
                 let bytes: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

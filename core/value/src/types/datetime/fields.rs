@@ -83,6 +83,8 @@ pub fn date_part(
     type_name: &str,
 ) -> Result<Numeric, SqlError> {
     let name = canonical(field);
+
+    // Split the value into the date and the time of day, as far as the type has them.
     let (has_date, has_time) = match type_name {
         "date" => (true, false),
         "time with time zone" | "time without time zone" => (false, true),
@@ -103,6 +105,8 @@ pub fn date_part(
             _ => {} // perhaps a field of the date, see below
         }
     }
+
+    // The epoch counts seconds in UTC: since 1970 for a type with a date, otherwise since midnight.
     if name == "epoch" {
         let utc = i128::from(local) - i128::from(offset.unwrap_or(0)) * i128::from(SECOND);
         if !has_date {
@@ -115,6 +119,8 @@ pub fn date_part(
             Numeric::from(unix / i128::from(SECOND))
         });
     }
+
+    // The remaining fields are those of the date and of the time zone.
     if !has_date && !name.starts_with("timezone") {
         return Err(unknown(field, type_name));
     }
@@ -164,7 +170,8 @@ fn period(year: i64, len: i64) -> i64 {
 ///
 /// 0A000 if intervals do not have the field, 22023 if no type has it.
 pub fn interval_part(field: &str, interval: &Interval) -> Result<Numeric, SqlError> {
-    let (months, micros) = (i64::from(interval.months), interval.micros);
+    let months = i64::from(interval.months);
+    let micros = interval.micros;
     let minute = 60 * SECOND;
     Ok(match canonical(field).as_str() {
         "year" => Numeric::from(months / 12),

@@ -103,11 +103,16 @@ impl Sums {
         fields: Option<[&str; 2]>,
     ) -> Result<(), DatetimeFault> {
         let all = tokens(text, |word| matches!(word, "y" | "mon" | "d" | "h" | "m" | "s"))?;
+
+        // In the format of the SQL standard, a leading minus applies to all fields if no other field has a sign.
         let negates_all = format == IntervalFormat::SqlStandard
             && matches!(all[..], [(Form::Signed(-1), _), ..])
             && !all[1..].iter().any(|token| matches!(token.0, Form::Signed(_)));
+
+        // A last number without a unit counts the last field of the type, or seconds.
         let mut unit = fields.map_or("second", |[_, last]| last).to_owned();
-        let (mut seen, mut is_past) = (0, false);
+        let mut seen = 0;
+        let mut is_past = false;
         for &(form, text) in all.iter().rev() {
             if form == Form::Word {
                 (unit, is_past) = (canonical(text), is_past || text == "ago");
@@ -126,8 +131,10 @@ impl Sums {
             } else {
                 self.add_number(sign, text, &unit)?
             };
+            // Each unit can occur only once.
             ensure(seen & units == 0, DatetimeFault::Syntax)?;
             seen |= units;
+            // A number before a clock time or before hours counts days.
             if units == CLOCK_UNITS || unit == "hour" {
                 unit = "day".into();
             }
@@ -141,7 +148,8 @@ impl Sums {
     /// Adds a decimal number or `years-months`. Returns the bits of its units.
     fn add_number(&mut self, sign: i128, text: &str, unit: &str) -> Result<u16, DatetimeFault> {
         if let Some((years, months)) = text.split_once('-') {
-            let (years, months) = (i128::from(integer(years)?), i128::from(integer(months)?));
+            let years = i128::from(integer(years)?);
+            let months = i128::from(integer(months)?);
             ensure(months < 12, DatetimeFault::Field)?;
             return self.add(sign * (years * 12 + months), 0.0, "month");
         }
@@ -167,7 +175,8 @@ impl Sums {
         separator: char,
         packed: usize,
     ) -> Result<(), DatetimeFault> {
-        let (has_initials, mut places) = (text.ends_with(char::is_alphabetic), units[..3].iter());
+        let has_initials = text.ends_with(char::is_alphabetic);
+        let mut places = units[..3].iter();
         let unsigned = text.trim_start_matches('-');
         if run(unsigned, 0, u8::is_ascii_digit, b"") == packed
             && let Ok(value) = text.parse::<f64>()

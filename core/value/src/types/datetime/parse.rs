@@ -188,13 +188,15 @@ impl Fields {
     fn packed_time(&mut self, text: &str) -> Result<(), DatetimeFault> {
         let (digits, fraction) = decimal(text)?;
         ensure(matches!(digits.len(), 4 | 6), DatetimeFault::Syntax)?;
-        let (hour, minute) = (integer(&digits[..2])?, integer(&digits[2..4])?);
+        let hour = integer(&digits[..2])?;
+        let minute = integer(&digits[2..4])?;
         self.set_time([hour, minute, integer(&digits[4..])?, micros_of(fraction)])
     }
 
     /// Assigns a number to the next part of the date.
     fn date_number(&mut self, digits: &str) -> Result<(), DatetimeFault> {
-        let (value, is_long) = (small(digits)?, 2 < digits.len());
+        let value = small(digits)?;
+        let is_long = 2 < digits.len();
         let may_be_year = is_long || self.order == DateOrder::Ymd;
         if self.year.is_none() {
             self.has_short_year = !is_long;
@@ -293,7 +295,8 @@ impl Fields {
             (year, true) => 1 - year,
             (year, false) => year,
         };
-        let (month, day) = (self.month.unwrap_or(1), self.day.unwrap_or(1));
+        let month = self.month.unwrap_or(1);
+        let day = self.day.unwrap_or(1);
         if !self.is_ordinal {
             ensure((1..=12).contains(&month) && (1..=31).contains(&day), DatetimeFault::Order)?;
             ensure(self.date_parts() == 3, DatetimeFault::Syntax)?;
@@ -398,7 +401,8 @@ fn timestamp(text: &str, is_zoned: bool, moment: Moment<'_>) -> Result<i64, SqlE
     if let Some(micros) = fields.constant {
         return Ok(micros);
     }
-    let (mut time, days) = (fields.time_of_day().map_err(fail)?, fields.days().map_err(fail)?);
+    let mut time = fields.time_of_day().map_err(fail)?;
+    let days = fields.days().map_err(fail)?;
     if is_zoned {
         time -= fields.offset_at(days, time, moment.zone).map_err(fail)? * SECOND;
     }

@@ -69,6 +69,7 @@ impl TextStyle {
 
     /// Appends a timestamp: in the local time of `zone`, or without a time zone.
     pub fn write_timestamp(&self, out: &mut String, micros: i64, zone: Option<&Zone>) {
+        // The ISO style and the infinite values use the default form.
         if self.date == DateFormat::Iso || micros == i64::MAX || micros == i64::MIN {
             return match zone {
                 Some(zone) => write_timestamptz(out, micros, zone),
@@ -77,8 +78,11 @@ impl TextStyle {
         }
         let offset = zone.map_or(0, |zone| zone.offset_at(micros));
         let local = micros.saturating_add(i64::from(offset) * SECOND);
-        let (days, time) = (local.div_euclid(DAY), local.rem_euclid(DAY));
+        let days = local.div_euclid(DAY);
+        let time = local.rem_euclid(DAY);
         let date = shown(days);
+
+        // Write the local date and time. The Postgres style has the names of the weekday and the month.
         if self.date == DateFormat::Postgres {
             let name = |names: &[&'static str], at: i64| {
                 usize::try_from(at).ok().and_then(|at| names.get(at)).copied().unwrap_or_default()
@@ -96,6 +100,8 @@ impl TextStyle {
             out.push(' ');
             write_time(out, time);
         }
+
+        // Append the abbreviation of the zone, or its offset if it has none.
         if let Some(zone) = zone {
             out.push(' ');
             let name = zone.abbreviation_at(micros);
@@ -133,7 +139,8 @@ struct Parts {
 
 impl Parts {
     fn of(interval: &Interval) -> Self {
-        let (months, time) = (i64::from(interval.months), interval.micros);
+        let months = i64::from(interval.months);
+        let time = interval.micros;
         Self {
             year: months / 12,
             month: months % 12,
@@ -159,7 +166,10 @@ fn seconds(out: &mut String, parts: &Parts, wide: bool) {
 
 fn verbose(out: &mut String, parts: &Parts) {
     out.push('@');
-    let (mut is_zero, mut is_before) = (true, false);
+    let mut is_zero = true;
+    let mut is_before = false;
+
+    // Write the fields from years to minutes, except those that are zero.
     let units = [
         (parts.year, "year"),
         (parts.month, "mon"),
@@ -177,6 +187,8 @@ fn verbose(out: &mut String, parts: &Parts) {
         let _ = write!(out, " {value} {unit}{plural}");
         is_zero = false;
     }
+
+    // Write the seconds with their fraction. They have a minus only if their sign differs from the first value's.
     if parts.second != 0 || parts.micros != 0 {
         out.push(' ');
         let negative = parts.second < 0 || parts.micros < 0;
@@ -200,7 +212,8 @@ fn verbose(out: &mut String, parts: &Parts) {
 
 fn sql_standard(out: &mut String, parts: &Parts) {
     let all = parts.all();
-    let (negative, positive) = (all.iter().any(|n| *n < 0), all.iter().any(|n| 0 < *n));
+    let negative = all.iter().any(|n| *n < 0);
+    let positive = all.iter().any(|n| 0 < *n);
     let has_months = parts.year != 0 || parts.month != 0;
     let has_days = parts.day != 0;
     let has_time = all[3..].iter().any(|n| *n != 0);
@@ -225,6 +238,8 @@ fn sql_standard(out: &mut String, parts: &Parts) {
         );
         return seconds(out, parts, true);
     }
+
+    // One sign applies to the whole value, which is either years and months, or days and a time.
     if negative {
         out.push('-');
     }

@@ -66,9 +66,11 @@ pub(super) fn tokens(
     text: &str,
     is_keyword: fn(&str) -> bool,
 ) -> Result<SmallVec<[(Form, &str); 8]>, DatetimeFault> {
-    let (mut all, mut rest) = (SmallVec::new(), text.trim_ascii());
+    let mut all = SmallVec::new();
+    let mut rest = text.trim_ascii();
     ensure(rest.len() <= TEXT_BYTES_MAX && rest.is_ascii(), DatetimeFault::Syntax)?;
     while let Some(first) = rest.bytes().next() {
+        // The first character determines the form of the token. Spaces and other punctuation only separate tokens.
         let (form, len) = match first {
             b'0'..=b'9' => numeric(rest),
             b'.' => (Form::Number, run(rest, 1, u8::is_ascii_digit, b"")),
@@ -167,7 +169,9 @@ pub(super) fn clock(text: &str, is_short: bool) -> Result<[i64; 4], DatetimeFaul
 pub(super) fn offset_seconds(text: &str) -> Result<i64, DatetimeFault> {
     let mut parts = text.splitn(3, ':').map(integer);
     let mut next = || parts.next().unwrap_or(Ok(0));
-    let (mut hours, mut minutes, seconds) = (next()?, next()?, next()?);
+    let mut hours = next()?;
+    let mut minutes = next()?;
+    let seconds = next()?;
     if 2 < text.len() && !text.contains(':') {
         (hours, minutes) = (hours / 100, hours % 100);
     }

@@ -106,6 +106,8 @@ impl Zone {
             let message = format!("invalid value for parameter \"TimeZone\": \"{value}\"");
             SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
         };
+
+        // An interval or a number gives a fixed offset. Any other value is a name or a POSIX string.
         let seconds = if begins_with_interval(value) {
             // A number without a unit is in units of the last field. Smaller fields are truncated.
             let (literal, unit, least) =
@@ -282,7 +284,8 @@ fn within_rules(micros: i64) -> i64 {
 /// Converts a time to a value of jiff's type with the same offset.
 fn timestamp(micros: i64) -> Timestamp {
     let seconds = within_rules(micros).div_euclid(SECOND) + EPOCH_SECONDS;
-    let (min, max) = (Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
+    let min = Timestamp::MIN.as_second();
+    let max = Timestamp::MAX.as_second();
     Timestamp::from_second(seconds.clamp(min, max)).unwrap_or_default()
 }
 
@@ -347,7 +350,8 @@ fn posix_name(text: &str) -> Option<(&str, &str)> {
 /// Parses an offset such as `+3`, `-03:30` or `4:56:02` at the start of a text. Returns its seconds and the
 /// rest of the text.
 fn posix_offset(text: &str) -> Option<(i32, &str)> {
-    let (mut seconds, mut rest) = (0, text.strip_prefix(['+', '-']).unwrap_or(text));
+    let mut seconds = 0;
+    let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
     for (factor, max) in [(3_600, 167), (60, 59), (1, 60)] {
         let end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
         let value: i32 = rest[..end].parse().ok().filter(|value| *value <= max)?;

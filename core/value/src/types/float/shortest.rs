@@ -18,7 +18,8 @@ const DIGITS_MAX: usize = 17;
 
 /// Returns the shortest decimal in the form of `{:e}`.
 pub(super) fn of_f64(value: f64) -> String {
-    let (bits, text) = (value.to_bits(), format!("{value:e}"));
+    let bits = value.to_bits();
+    let text = format!("{value:e}");
     let exact = Exact::new(bits & ((1 << 52) - 1), (bits >> 52 & 0x7ff) as i32, 52);
     let rounded = |places: usize| format!("{value:.places$e}");
     exact.choose(text, rounded, |text| text.parse() == Ok(value))
@@ -26,7 +27,8 @@ pub(super) fn of_f64(value: f64) -> String {
 
 /// Returns the shortest decimal in the form of `{:e}`.
 pub(super) fn of_f32(value: f32) -> String {
-    let (bits, text) = (value.to_bits(), format!("{value:e}"));
+    let bits = value.to_bits();
+    let text = format!("{value:e}");
     let exact = Exact::new(u64::from(bits & ((1 << 23) - 1)), (bits >> 23 & 0xff) as i32, 23);
     let rounded = |places: usize| format!("{value:.places$e}");
     exact.choose(text, rounded, |text| text.parse() == Ok(value))
@@ -113,8 +115,10 @@ fn is_same(decimal: (u64, i32), binary: (u64, i32)) -> bool {
     if left == 0 || right == 0 || 27 < fives {
         return false;
     }
-    let (mut left, mut right) = (u128::from(left), u128::from(right));
+    let mut left = u128::from(left);
+    let mut right = u128::from(right);
     *(if ten < 0 { &mut right } else { &mut left }) *= 5u128.pow(fives);
-    let (left_twos, right_twos) = (left.trailing_zeros(), right.trailing_zeros());
+    let left_twos = left.trailing_zeros();
+    let right_twos = right.trailing_zeros();
     left >> left_twos == right >> right_twos && left_twos as i32 + ten == right_twos as i32 + two
 }

@@ -28,7 +28,9 @@ impl Figure {
     /// Converts the binary format to a value, or returns `None` if it is invalid.
     pub(crate) fn receive(ty: u32, bytes: &[u8]) -> Option<Datum> {
         Some(match Self::decode(ty, bytes).filter(Self::is_valid)? {
-            Self::Box(own) => Self::Box(Rectangle::new(own.high, own.low)).datum(),
+            Self::Box(rectangle) => {
+                Self::Box(Rectangle::new(rectangle.high, rectangle.low)).datum()
+            }
             other => other.datum(),
         })
     }
@@ -81,7 +83,7 @@ impl Figure {
             Self::Point(_) => (oid::POINT, vec![], vec![]),
             Self::Segment(_) => (oid::LSEG, vec![], vec![]),
             Self::Box(_) => (oid::BOX, vec![], vec![]),
-            Self::Line(own) => (oid::LINE, vec![], own.0.to_vec()),
+            Self::Line(line) => (oid::LINE, vec![], line.0.to_vec()),
             Self::Circle(_, radius) => (oid::CIRCLE, vec![], vec![radius]),
             Self::Path(_, is_closed) => {
                 (oid::PATH, [&[u8::from(is_closed)], &count[..]].concat(), vec![])
@@ -89,7 +91,11 @@ impl Figure {
             Self::Polygon(_) => (oid::POLYGON, count.to_vec(), vec![]),
         };
         bytes.extend(
-            points.iter().flat_map(|own| [own.0, own.1]).chain(tail).flat_map(f64::to_be_bytes),
+            points
+                .iter()
+                .flat_map(|point| [point.0, point.1])
+                .chain(tail)
+                .flat_map(f64::to_be_bytes),
         );
         Compound::datum(ty, vec![Datum::Bytea(bytes.into())])
     }
@@ -98,8 +104,8 @@ impl Figure {
     pub(crate) fn part(&self, at: usize) -> Option<Datum> {
         match *self {
             Self::Point(Point(x, y)) => [x, y].get(at).copied().map(Datum::Float8),
-            Self::Line(own) => own.0.get(at).copied().map(Datum::Float8),
-            _ => self.points().get(at).map(|own| Self::Point(*own).datum()), // consists of points
+            Self::Line(line) => line.0.get(at).copied().map(Datum::Float8),
+            _ => self.points().get(at).map(|point| Self::Point(*point).datum()), // consists of points
         }
     }
 
@@ -124,13 +130,13 @@ impl Figure {
             float::write_f64(&mut text, number, digits);
             text
         };
-        let point = |own: Point| format!("({},{})", shown(own.0), shown(own.1));
+        let point = |point: Point| format!("({},{})", shown(point.0), shown(point.1));
         let points = Vec::from_iter(self.points().into_iter().map(point)).join(",");
         match self {
             Self::Point(_) | Self::Box(_) => points,
             Self::Segment(_) | Self::Path(_, false) => format!("[{points}]"),
             Self::Polygon(_) | Self::Path(_, true) => format!("({points})"),
-            Self::Line(own) => format!("{{{}}}", own.0.map(shown).join(",")),
+            Self::Line(line) => format!("{{{}}}", line.0.map(shown).join(",")),
             Self::Circle(_, radius) => format!("<{points},{}>", shown(*radius)),
         }
     }
@@ -141,9 +147,13 @@ impl Figure {
         let refused =
             |message: &str| Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message));
         let text = whole.trim_ascii();
+
+        // Limit the size and charge the work before the numbers are parsed.
         let count = text.matches(',').count() + 1;
         check_size(count * size_of::<f64>())?;
         work::charge(count as u64);
+
+        // Read the coordinates, with or without a pair of brackets around all of them.
         let inner = match (ty, text.as_bytes()) {
             (oid::POINT, _) => None,
             (_, [b'(', .., b')'])
@@ -159,11 +169,15 @@ impl Figure {
         };
         let parts = inner.or_else(|| coordinates(text)).ok_or_else(wrong)?;
         let numbers = parts.into_iter().map(number).collect::<Result<Vec<_>, _>>()?;
+
+        // A line is given either as `{A,B,C}` or by two points, which are first read as a segment.
         let form = if ty == oid::LINE && !text.starts_with('{') { oid::LSEG } else { ty };
         match Self::new(form, &numbers, !text.starts_with('[')) {
-            Some(Self::Segment(own)) if form != ty && own.0.is_same(own.1) => refused(SAME_POINTS),
-            Some(Self::Segment(own)) if form != ty => Ok(Self::Line(own.line()).datum()),
-            Some(own) if own.is_valid() => Ok(own.datum()),
+            Some(Self::Segment(segment)) if form != ty && segment.0.is_same(segment.1) => {
+                refused(SAME_POINTS)
+            }
+            Some(Self::Segment(segment)) if form != ty => Ok(Self::Line(segment.line()).datum()),
+            Some(figure) if figure.is_valid() => Ok(figure.datum()),
             Some(Self::Line(_)) => {
                 refused("invalid line specification: A and B cannot both be zero")
             }

@@ -17,7 +17,7 @@ pub(crate) fn is_less(a: f64, b: f64) -> bool {
 
 /// Whether two lists of numbers are equal. With a NaN there is no tolerance.
 pub(crate) fn are_near(a: &[f64], b: &[f64]) -> bool {
-    let is_exact = a.iter().chain(b).any(|own| own.is_nan());
+    let is_exact = a.iter().chain(b).any(|number| number.is_nan());
     a.iter()
         .zip(b)
         .all(|(a, b)| if is_exact { a == b || a.is_nan() && b.is_nan() } else { is_near(*a, *b) })
@@ -117,11 +117,11 @@ impl Equation {
     }
 
     pub(crate) fn is_same(self, to: Self) -> bool {
-        let has_nan = self.0.iter().chain(&to.0).any(|own| own.is_nan());
+        let has_nan = self.0.iter().chain(&to.0).any(|coefficient| coefficient.is_nan());
         let factor = (0..3)
             .find(|at| !has_nan && !is_zero(to.0[*at]))
             .map_or(1.0, |at| self.0[at] / to.0[at]);
-        are_near(&self.0, &to.0.map(|own| own * factor))
+        are_near(&self.0, &to.0.map(|coefficient| coefficient * factor))
     }
 }
 
@@ -190,7 +190,8 @@ pub(crate) struct Rectangle {
 
 impl Rectangle {
     pub(crate) fn new(a: Point, b: Point) -> Self {
-        let (x, y) = (sorted(b.0, a.0), sorted(b.1, a.1));
+        let x = sorted(b.0, a.0);
+        let y = sorted(b.1, a.1);
         Self { high: Point(x.1, y.1), low: Point(x.0, y.0) }
     }
 

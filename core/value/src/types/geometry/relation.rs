@@ -9,9 +9,9 @@ impl Figure {
     /// Whether a point is inside of it or on its outline.
     fn has(&self, point: Point) -> bool {
         match self {
-            Self::Point(own) => own.is_same(point),
-            Self::Line(own) => own.has(point),
-            Self::Box(own) => own.has(point),
+            Self::Point(own_point) => own_point.is_same(point),
+            Self::Line(line) => line.has(point),
+            Self::Box(rectangle) => rectangle.has(point),
             Self::Circle(center, radius) => center.distance(point) <= *radius,
             Self::Segment(_) | Self::Path(_, false) => {
                 self.edges().iter().any(|edge| edge.has(point))
@@ -36,14 +36,14 @@ impl Figure {
     pub(crate) fn meets(&self, with: &Self) -> bool {
         let covers = |a: &Self, b: &Self| {
             matches!(a, Self::Box(_) | Self::Polygon(_))
-                && b.points().into_iter().any(|own| a.has(own))
+                && b.points().into_iter().any(|point| a.has(point))
         };
         match (self, with) {
             (Self::Box(a), Self::Box(b)) => a.overlaps(*b),
             (Self::Circle(a, r), Self::Circle(b, s)) => a.distance(*b) <= r + s + TOLERANCE,
             (Self::Line(a), Self::Line(b)) => a.crossing(*b).is_some(),
-            (Self::Line(line), own) | (own, Self::Line(line)) => {
-                own.edges().iter().any(|edge| edge.line_crossing(*line).is_some())
+            (Self::Line(line), figure) | (figure, Self::Line(line)) => {
+                figure.edges().iter().any(|edge| edge.line_crossing(*line).is_some())
             }
             // Both have edges.
             (a, b) => {
@@ -58,10 +58,10 @@ impl Figure {
     /// Returns its point that is nearest to another shape, or `None` if a path has no edge.
     pub(crate) fn nearest(&self, to: &Self) -> Option<Nearest> {
         match (self, to) {
-            (Self::Line(own), Self::Point(to)) => Some(own.nearest(*to)),
+            (Self::Line(line), Self::Point(to)) => Some(line.nearest(*to)),
             (Self::Box(_) | Self::Polygon(_), Self::Point(to)) if self.has(*to) => Some((*to, 0.0)),
             (_, Self::Point(to)) => least(self.edges().iter().map(|edge| edge.nearest(*to))),
-            (Self::Segment(own), Self::Line(to)) => Some(own.nearest_to_line(*to)),
+            (Self::Segment(segment), Self::Line(to)) => Some(segment.nearest_to_line(*to)),
             (Self::Box(_), Self::Segment(segment)) if self.meets(to) => {
                 Some((segment.nearest(self.center()).0, 0.0))
             }
@@ -78,12 +78,12 @@ impl Figure {
             }
             (Self::Line(a), Self::Line(b)) => a.distance(*b),
             (Self::Circle(a, r), Self::Circle(b, s)) => gap(a.distance(*b) - (r + s)),
-            (Self::Circle(center, radius), own) | (own, Self::Circle(center, radius)) => {
-                gap(own.distance(&Self::Point(*center))? - radius)
+            (Self::Circle(center, radius), figure) | (figure, Self::Circle(center, radius)) => {
+                gap(figure.distance(&Self::Point(*center))? - radius)
             }
             (Self::Polygon(_), Self::Polygon(_)) if self.meets(to) => 0.0,
-            (point @ Self::Point(_), own) | (own, point @ Self::Point(_)) => {
-                own.nearest(point).map_or(0.0, |own| own.1)
+            (point @ Self::Point(_), figure) | (figure, point @ Self::Point(_)) => {
+                figure.nearest(point).map_or(0.0, |nearest| nearest.1)
             }
             (Self::Line(_), _) | (_, Self::Box(_)) => to.nearest(self)?.1,
             (a, b) => a.nearest(b)?.1,
@@ -92,7 +92,8 @@ impl Figure {
 
     /// Whether two shapes of one type are the same. A polygon may begin at any corner, in either direction.
     pub(crate) fn is_same(&self, to: &Self) -> bool {
-        let (mine, theirs) = (self.points(), to.points());
+        let mine = self.points();
+        let theirs = to.points();
         let len = mine.len();
         let fits = |first: usize, step: usize| {
             (0..len).all(|at| mine[at].is_same(theirs[(first + at * step) % len]))
@@ -108,13 +109,15 @@ impl Figure {
 }
 
 fn edge_pairs(a: &Figure, b: &Figure) -> impl Iterator<Item = (Segment, Segment)> {
-    let (a, b) = (a.edges(), b.edges());
+    let a = a.edges();
+    let b = b.edges();
     (0..a.len() * b.len()).map(move |at| (a[at / b.len()], b[at % b.len()]))
 }
 
 /// Whether an outline touches a point or winds around it. As in PostgreSQL, each outline surrounds `(NaN,NaN)`.
 fn surrounds(edges: &[Segment], point: Point) -> bool {
-    let (Point(x, y), mut winding) = (point, 0);
+    let Point(x, y) = point;
+    let mut winding = 0;
     for Segment(a, b) in edges {
         let side = (a.0 - x) * (b.1 - y) - (b.0 - x) * (a.1 - y);
         if is_zero(side) && Rectangle::new(*a, *b).contains(Rectangle::new(point, point)) {
@@ -130,7 +133,8 @@ fn surrounds(edges: &[Segment], point: Point) -> bool {
 fn encloses(outline: &[Segment], inner: &Figure) -> Result<bool, SqlError> {
     let allowance = Allowance::begin();
     for edge in inner.edges() {
-        let mut cuts = Vec::from_iter(outline.iter().filter_map(|own| edge.crossing(*own)));
+        let mut cuts =
+            Vec::from_iter(outline.iter().filter_map(|outline_edge| edge.crossing(*outline_edge)));
         allowance.spend((cuts.len() * outline.len()) as u64)?;
         cuts.extend([edge.0, edge.1]);
         cuts.sort_by(|a, b| a.distance(edge.0).total_cmp(&b.distance(edge.0)));

@@ -37,8 +37,8 @@ impl Figure {
 
     /// Returns the segments of its outline.
     pub(crate) fn edges(&self) -> Vec<Segment> {
-        if let Self::Box(own) = self {
-            let [a, b, c, d] = own.corners();
+        if let Self::Box(rectangle) = self {
+            let [a, b, c, d] = rectangle.corners();
             return vec![Segment(a, b), Segment(c, b), Segment(a, d), Segment(c, d)];
         }
         let points = self.points();
@@ -55,7 +55,7 @@ impl Figure {
                 low: Point(x - radius, y - radius),
             };
         }
-        let all = self.points().into_iter().map(|own| Rectangle { high: own, low: own });
+        let all = self.points().into_iter().map(|point| Rectangle { high: point, low: point });
         all.reduce(Rectangle::joined).unwrap_or_default()
     }
 
@@ -63,7 +63,7 @@ impl Figure {
     pub(crate) fn center(&self) -> Point {
         let points = self.points();
         let mean = |of: fn(&Point) -> f64| points.iter().map(of).sum::<f64>() / points.len() as f64;
-        Point(mean(|own| own.0), mean(|own| own.1))
+        Point(mean(|point| point.0), mean(|point| point.1))
     }
 
     pub(crate) fn length(&self) -> f64 {
@@ -90,19 +90,23 @@ impl Figure {
         let center = self.center();
         Ok(match (self, to) {
             (_, oid::POINT) => Self::Point(center),
-            (Self::Box(own), oid::LSEG) => Self::Segment(Segment(own.high, own.low)),
-            (Self::Box(own), oid::POLYGON) => Self::Polygon(own.corners().into()),
-            (Self::Box(own), oid::CIRCLE) => Self::Circle(center, center.distance(own.high)),
+            (Self::Box(rectangle), oid::LSEG) => {
+                Self::Segment(Segment(rectangle.high, rectangle.low))
+            }
+            (Self::Box(rectangle), oid::POLYGON) => Self::Polygon(rectangle.corners().into()),
+            (Self::Box(rectangle), oid::CIRCLE) => {
+                Self::Circle(center, center.distance(rectangle.high))
+            }
             (Self::Circle(_, radius), oid::BOX) => {
                 Self::Box(Self::Circle(center, radius / SQRT_2).bounds())
             }
             (Self::Circle(_, radius), oid::POLYGON) => {
                 Self::regular(CIRCLE_CORNERS, center, radius)?
             }
-            (own, oid::BOX) => Self::Box(own.bounds()),
+            (figure, oid::BOX) => Self::Box(figure.bounds()),
             (Self::Polygon(points), oid::PATH) => Self::Path(points, true),
             (Self::Polygon(points), oid::CIRCLE) => {
-                let sum: f64 = points.iter().map(|own| own.distance(center)).sum();
+                let sum: f64 = points.iter().map(|point| point.distance(center)).sum();
                 Self::Circle(center, sum / points.len() as f64)
             }
             (Self::Path(points, true), oid::POLYGON) => Self::Polygon(points),

@@ -65,7 +65,8 @@ impl Reader<'_> {
             _ => return self.advance(), // a scalar
         };
         self.advance()?;
-        let (mut has_entry, mut key) = (self.token != close, "string or \"}\"");
+        let mut has_entry = self.token != close;
+        let mut key = "string or \"}\"";
         while has_entry {
             if close == "}" {
                 self.expect("\"", std::mem::replace(&mut key, "string"))?;
@@ -104,7 +105,8 @@ impl Reader<'_> {
 
     fn advance(&mut self) -> Result<(), SqlError> {
         self.eat_all(|c| " \t\n\r".contains(c));
-        let (start, digit) = (self.rest, |c: char| c.is_ascii_digit());
+        let start = self.rest;
+        let digit = |c: char| c.is_ascii_digit();
         let letter = |c: char| c.is_ascii_alphanumeric() || c == '_' || !c.is_ascii();
         let is_valid = if self.eat("\"") {
             self.string()?

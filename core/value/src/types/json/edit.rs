@@ -99,6 +99,8 @@ impl Change<'_> {
         level: usize,
     ) -> Result<(), SqlError> {
         let fail = |fault: Fault| fault.error("jsonb");
+
+        // Copy the value unchanged if the path has ended or the value is a scalar.
         let (kind, Some(step)) = (scanner.kind().map_err(fail)?, path.get(level)) else {
             out.push_str(scanner.value().map_err(fail)?);
             return Ok(());
@@ -111,6 +113,8 @@ impl Change<'_> {
                 return Ok(());
             }
         };
+
+        // Determine which entry this step of the path selects, and the value to add if that entry is missing.
         let step = step.ok_or_else(|| {
             let message = format!("path element at position {} is null", level + 1);
             SqlError::new(SqlState::new("22004"), message)
@@ -128,8 +132,11 @@ impl Change<'_> {
             entries.begin_entry(out, None);
             out.push_str(value);
         }
+
+        // Copy the entries. The selected one is deleted, replaced, or edited with the rest of the path.
         scanner.open(0).map_err(fail)?;
-        let (mut first, mut at) = (true, 0);
+        let mut first = true;
+        let mut at = 0;
         while scanner.more(close, &mut first).map_err(fail)? {
             let key =
                 if kind == JsonKind::Object { Some(scanner.key().map_err(fail)?) } else { None };
@@ -150,6 +157,8 @@ impl Change<'_> {
                 _ => out.push_str(scanner.value().map_err(fail)?), // not on the path
             }
         }
+
+        // If no entry was selected, add the new value at the end.
         if let Some(value) = new.filter(|_| !found) {
             entries.begin_entry(out, None);
             if kind == JsonKind::Object {

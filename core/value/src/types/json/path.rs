@@ -248,6 +248,7 @@ impl Parser<'_> {
                     format!("Unrecognized flag character \"{c}\" in LIKE_REGEX predicate.");
                 return Err(syntax("invalid input syntax for type jsonpath").detail(detail));
             }
+            // Put the flags in a fixed order, and try the pattern so that an invalid one fails during parsing.
             let flags: String = "ismxq".chars().filter(|c| flags.contains(*c)).collect();
             like_regex("", &pattern, &flags)?;
             self.allowance.check(0)?;
@@ -322,6 +323,7 @@ impl Parser<'_> {
     }
 
     fn base(&mut self) -> Result<PathExpr, SqlError> {
+        // `$` is the root, or begins the name of a variable.
         if self.sign("$") {
             return Ok(match self.rest.chars().next() {
                 Some('"') => PathExpr::Variable(self.string()?),
@@ -353,6 +355,8 @@ impl Parser<'_> {
             self.need(")")?;
             return Ok(PathExpr::Exists(Box::new(expr)));
         }
+
+        // Anything else is a literal: a keyword, a string or a number.
         for word in ["true", "false", "null"] {
             if self.word(word) {
                 return Ok(PathExpr::Literal(word.to_owned()));
@@ -447,6 +451,7 @@ impl Parser<'_> {
     }
 
     fn step(&mut self) -> Result<Option<PathStep>, SqlError> {
+        // A filter: `? (condition)`.
         if self.sign("?") {
             self.need("(")?;
             self.filters += 1;
@@ -455,6 +460,8 @@ impl Parser<'_> {
             self.need(")")?;
             return Ok(Some(PathStep::Filter(condition)));
         }
+
+        // Subscripts: `[*]`, or a list such as `[1, 3 to 5]`.
         if self.sign("[") {
             if self.sign("*") {
                 self.need("]")?;
@@ -474,6 +481,8 @@ impl Parser<'_> {
             self.subscripts -= 1;
             return Ok(Some(PathStep::Elements(ranges)));
         }
+
+        // All other steps begin with a dot: wildcards, members and methods.
         if !self.sign(".") {
             return Ok(None);
         }
@@ -491,6 +500,8 @@ impl Parser<'_> {
             return Err(self.unexpected());
         }
         let name = self.characters(is_name)?;
+
+        // A name is a method if a parenthesis follows it.
         if !self.sign("(") {
             return Ok(Some(PathStep::Member(name)));
         }

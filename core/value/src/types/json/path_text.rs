@@ -30,6 +30,8 @@ fn printed(expr: &PathExpr, outer: u8) -> String {
     let binary = |level: u8, op: &str, [left, right]: &[PathExpr; 2]| {
         (level, format!("{} {op} {}", printed(left, level), printed(right, level)))
     };
+
+    // Print the expression and determine its precedence. A higher level binds more tightly.
     let (level, text) = match expr {
         PathExpr::Or(sides) => binary(1, "||", sides),
         PathExpr::And(sides) => binary(2, "&&", sides),

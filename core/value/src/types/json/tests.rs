@@ -49,7 +49,8 @@ fn bad_json_is_refused() {
 #[test]
 fn containment_follows_postgres() {
     let contains = |left: &str, right: &str| {
-        let (left, right) = (canonical(left).unwrap(), canonical(right).unwrap());
+        let left = canonical(left).unwrap();
+        let right = canonical(right).unwrap();
         parse(&left, "json").unwrap().contains(&parse(&right, "json").unwrap()).unwrap()
     };
     for (left, right, contained) in [
@@ -119,11 +120,13 @@ fn containment_of_many_parts_is_bounded() {
         parse(left, "json").unwrap().contains(&parse(right, "json").unwrap())
     };
     let scalar = |number: u32| number.to_string();
-    let (up, down) = (array(&mut (0..20_000), scalar), array(&mut (0..20_000).rev(), scalar));
+    let up = array(&mut (0..20_000), scalar);
+    let down = array(&mut (0..20_000).rev(), scalar);
     assert_eq!(contains(&up, &down), Ok(true));
     assert_eq!(contains(&up, &array(&mut (1..20_001), scalar)), Ok(false));
     let list = |number: u32| format!("[{number}]");
-    let (up, down) = (array(&mut (0..20_000), list), array(&mut (0..20_000).rev(), list));
+    let up = array(&mut (0..20_000), list);
+    let down = array(&mut (0..20_000).rev(), list);
     let error = contains(&up, &down).unwrap_err();
     assert_eq!(error.state, sqlstate::STATEMENT_TOO_COMPLEX);
 }

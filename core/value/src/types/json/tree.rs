@@ -261,11 +261,13 @@ fn contains_all(
     if found.contains(&false) {
         return Ok(false);
     }
+
+    // Each array or object needs a container in `mine` that contains it.
     for item in containers {
         let mut is_contained = false;
-        for own in mine.iter().filter(|own| own.is_container()) {
+        for candidate in mine.iter().filter(|element| element.is_container()) {
             allowance.spend(1)?;
-            is_contained = own.contains_inner(item, allowance)?;
+            is_contained = candidate.contains_inner(item, allowance)?;
             if is_contained {
                 break;
             }

@@ -76,7 +76,8 @@ impl Numeric {
         if let Some(special) = self.div_special(other) {
             return special;
         }
-        let (left, right) = (self.operand(), other.operand());
+        let left = self.operand();
+        let right = other.operand();
         left.div(right, division_scale(left, right), true).finish()
     }
 
@@ -127,7 +128,8 @@ impl Numeric {
         if !other.is_finite() {
             return Ok(self.clone());
         }
-        let (left, right) = (self.operand(), other.operand());
+        let left = self.operand();
+        let right = other.operand();
         let whole = left.div(right, 0, false);
         let taken = whole.mul(&other.var());
         let mut rest = self.var().sub(&taken);
@@ -195,6 +197,8 @@ impl Numeric {
             Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
                 .detail(format!("A field with precision {precision}, scale {scale} {detail}.")))
         };
+
+        // NaN fits any column, and an infinite value fits none.
         match self.sign {
             Sign::NaN => return Ok(self.clone()),
             Sign::PositiveInfinity | Sign::NegativeInfinity => {
@@ -202,6 +206,8 @@ impl Numeric {
             }
             Sign::Positive | Sign::Negative => {}
         }
+
+        // Count the digits before the decimal point after rounding, which can add one.
         let rounded = self.round(i32::from(scale))?;
         if let Some(first) = rounded.digits.first() {
             let in_group = match first {

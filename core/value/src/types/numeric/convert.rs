@@ -31,7 +31,8 @@ impl Numeric {
         // Aligns the decimal point to a digit of base 10000. The last digit may need up to three zeros.
         let magnitude = value.unsigned_abs();
         let base = u128::from(BASE);
-        let (mut high, low) = (magnitude / (base / pad), (magnitude % (base / pad)) * pad);
+        let mut high = magnitude / (base / pad);
+        let low = (magnitude % (base / pad)) * pad;
         let mut digits = vec![low as u16];
         while 0 < high {
             digits.push((high % base) as u16);

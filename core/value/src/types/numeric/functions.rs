@@ -57,7 +57,8 @@ impl Var {
         let mut roots = 0;
         // Takes roots until the number is between 0.9 and 1.1. Each root halves the weight, so the number of
         // significant digits remains the same.
-        let (low, high) = (Numeric::from_scaled(9, 1), Numeric::from_scaled(11, 1));
+        let low = Numeric::from_scaled(9, 1);
+        let high = Numeric::from_scaled(11, 1);
         let outside = |x: &Self| {
             x.order(&low.var()) != Ordering::Greater || x.order(&high.var()) != Ordering::Less
         };
@@ -97,10 +98,14 @@ impl Var {
     /// Returns e to the power of this number.
     fn exp(&self, scale: i32) -> Result<Self, SqlError> {
         let mut value = self.to_f64();
+
+        // The result for a large argument overflows, or is zero if the argument is negative.
         if RESULT_DIGITS_MAX * 3.0 <= value.abs() {
             return if 0.0 < value { Err(overflow()) } else { Ok(zero(scale)) };
         }
         let weight = (value * LOG10_E) as i32;
+
+        // Halve the argument until it is small, so that the series converges quickly.
         let mut halvings = 0;
         while 0.01 < value.abs() {
             value /= 2.0;
@@ -117,7 +122,8 @@ impl Var {
         // 1 + x + x^2 / 2! + x^3 / 3! + ...
         let work = digits - 1;
         let mut sum = Self::whole(1).add(&x);
-        let (mut term, mut n) = (x.clone(), 1);
+        let mut term = x.clone();
+        let mut n = 1;
         loop {
             n += 1;
             term = term.mul_to(&x, work).div(&Self::whole(n), work, true);
@@ -127,6 +133,8 @@ impl Var {
             }
             sum = sum.add(&term);
         }
+
+        // Undo each halving by squaring: e^(2x) = (e^x)^2.
         for _ in 0..halvings {
             sum = sum.mul_to(&sum, (digits - sum.weight * 2 * DIGIT_WIDTH).max(0));
         }
@@ -164,7 +172,8 @@ fn ln_weight(var: &Var) -> i32 {
         return x.weight * DIGIT_WIDTH + f64::from(*first).log10() as i32;
     }
     let Some(first) = var.digits.first() else { return 0 };
-    let (mut digits, mut weight) = (f64::from(*first), var.weight * DIGIT_WIDTH);
+    let mut digits = f64::from(*first);
+    let mut weight = var.weight * DIGIT_WIDTH;
     if let Some(second) = var.digits.get(1) {
         digits = digits * 10_000.0 + f64::from(*second);
         weight -= DIGIT_WIDTH;
@@ -238,15 +247,18 @@ impl Numeric {
         if self.is_nan() || base.is_nan() {
             return Ok(Self::nan());
         }
-        let (base_special, special) = (base.ln_special()?, self.ln_special()?);
+        let base_special = base.ln_special()?;
+        let special = self.ln_special()?;
         if base_special.is_some() {
             return Ok(if special.is_some() { Self::nan() } else { Self::zero() });
         }
         if let Some(special) = special {
             return Ok(special);
         }
-        let (var, base) = (self.var(), base.var());
-        let (var_weight, base_weight) = (ln_weight(&var), ln_weight(&base));
+        let var = self.var();
+        let base = base.var();
+        let var_weight = ln_weight(&var);
+        let base_weight = ln_weight(&base);
         let weight = var_weight - base_weight;
         let scale = pick_scale(SIGNIFICANT_MIN - weight, &[base.dscale, var.dscale]);
         let work = |ln_weight: i32| (scale + weight - ln_weight + GUARD).max(0);
@@ -363,6 +375,8 @@ fn power_whole(base: &Var, exponent: i32, scale: i32) -> Result<Var, SqlError> {
         _ if base.digits.is_empty() => return Ok(zero(scale)),
         _ => {} // all other exponents
     }
+
+    // Estimate the size of the result, to detect an overflow or a zero early and to choose the precision.
     let weight = f64::from(exponent) * decimal_logarithm(base);
     if f64::from(3 * WEIGHT_MAX * DIGIT_WIDTH) < weight {
         return Err(overflow());
@@ -377,6 +391,8 @@ fn power_whole(base: &Var, exponent: i32, scale: i32) -> Result<Var, SqlError> {
         let places = digits - (left.weight + right.weight) * DIGIT_WIDTH;
         left.mul_to(right, places.min(left.dscale + right.dscale).max(0))
     };
+
+    // For each bit that is set in the exponent, multiply the result by the corresponding power of the base.
     let mut square = base.clone();
     let mut left = exponent.unsigned_abs();
     let mut result = if left & 1 == 1 { base.clone() } else { Var::whole(1) };
@@ -391,6 +407,8 @@ fn power_whole(base: &Var, exponent: i32, scale: i32) -> Result<Var, SqlError> {
         }
         left >>= 1;
     }
+
+    // A negative exponent gives the reciprocal.
     if exponent < 0 {
         if result.digits.is_empty() {
             return Err(division_by_zero());

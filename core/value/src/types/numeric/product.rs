@@ -28,7 +28,8 @@ pub(super) const ALLOCATION_UNITS: u64 = 3;
 pub(super) fn product(left: &[u16], right: &[u16], keep: usize) -> Vec<u16> {
     // The product of digits i and j ends at digit i + j + 1.
     let used = keep.saturating_sub(1);
-    let (left, right) = (&left[..left.len().min(used)], &right[..right.len().min(used)]);
+    let left = &left[..left.len().min(used)];
+    let right = &right[..right.len().min(used)];
     let (short, long) = if left.len() <= right.len() { (left, right) } else { (right, left) };
     let keep = keep.min(short.len() + long.len());
     work::charge(ALLOCATION_UNITS);
@@ -73,7 +74,8 @@ fn pairs(digits: &[u16]) -> Vec<u32> {
 }
 
 fn by_columns(short: &[u16], long: &[u16], keep: usize) -> Vec<u16> {
-    let (short, long) = (pairs(short), pairs(long));
+    let short = pairs(short);
+    let long = pairs(long);
     // Column n contains products that end at digits 2n + 1 to 2n + 3. All products in the columns before
     // `whole` are needed.
     let columns = short.len() + long.len() - 1;
@@ -111,9 +113,11 @@ fn partial_column(short: &[u32], long: &[u32], column: usize, mixed: bool) -> u6
     let first = (column + 1).saturating_sub(long.len());
     let mut sum = 0;
     for (at, left) in short.iter().enumerate().take(column + 1).skip(first) {
-        let (left, right) = (u64::from(*left), u64::from(long[column - at]));
+        let left = u64::from(*left);
+        let right = u64::from(long[column - at]);
         let base = u64::from(BASE);
-        let (high, low) = (left / base, left % base);
+        let high = left / base;
+        let low = left % base;
         sum += high * (right / base) * WIDE;
         if mixed {
             sum += (high * (right % base) + low * (right / base)) * base;

@@ -38,7 +38,8 @@ pub(super) fn quotient(left: &[u16], right: &[u16], wanted: usize) -> Vec<u16> {
         return long_quotient(left, right, wanted);
     }
     work::charge(ALLOCATION_UNITS + cost as u64);
-    let (dividend, divisor) = (limbs(left, len - left.len()), limbs(right, 0));
+    let dividend = limbs(left, len - left.len());
+    let divisor = limbs(right, 0);
     let limbs = match divisor[..] {
         [divisor] => short_division(dividend, u64::from(divisor)),
         _ => long_division(dividend, &divisor), // several limbs
@@ -88,6 +89,8 @@ fn long_division(dividend: Vec<u32>, divisor: &[u32]) -> Vec<i64> {
     let mut quotient = vec![0i64; last + 1];
     let limb = |at: usize| divisor.get(at).map_or(0.0, |limb| f64::from(*limb));
     let divisor_head = (limb(0) * 1e8 + limb(1)) * 1e8 + limb(2);
+
+    // Estimate each limb from the three leading limbs of the rest, and subtract that multiple of the divisor.
     for at in 0..=last {
         let window = &mut rest[at..at + divisor.len()];
         if at % CARRY_STEPS == CARRY_STEPS - 1 {
@@ -101,6 +104,8 @@ fn long_division(dividend: Vec<u32>, divisor: &[u32]) -> Vec<i64> {
             rest[at + 1] += rest[at] * WIDE;
         }
     }
+
+    // Correct the last limb: raise the remainder until it is not negative.
     let rest = &mut rest[last..];
     carry(rest);
     while rest[0] < 0 {
@@ -108,6 +113,8 @@ fn long_division(dividend: Vec<u32>, divisor: &[u32]) -> Vec<i64> {
         subtract_times(rest, divisor, -1);
         carry(rest);
     }
+
+    // Subtract the divisor until the remainder is negative, and then take back the last step in the quotient.
     while 0 <= rest[0] {
         quotient[last] += 1;
         subtract_times(rest, divisor, 1);
@@ -151,7 +158,8 @@ fn long_quotient(left: &[u16], right: &[u16], wanted: usize) -> Vec<u16> {
     // One digit of the quotient is before the decimal point. Two more after the last are guard digits.
     let places = (wanted as i32 - 1) * DIGIT_WIDTH;
     let work = places + 2 * DIGIT_WIDTH;
-    let (dividend, divisor) = (fraction(left), fraction(right));
+    let dividend = fraction(left);
+    let divisor = fraction(right);
     let inverse = divisor.inverse(work + 8);
     let mut quotient = dividend.cut(work + 8).mul_to(&inverse, work + DIGIT_WIDTH);
     let guards = quotient.digit(-(wanted as i32)) * BASE + quotient.digit(-1 - wanted as i32);
@@ -268,7 +276,8 @@ impl Var {
 
     /// Whether the absolute value is larger than that of `other`.
     fn is_larger(&self, other: &Self) -> bool {
-        let (mut left, mut right) = (self.clone(), other.clone());
+        let mut left = self.clone();
+        let mut right = other.clone();
         left.strip();
         right.strip();
         if left.digits.is_empty() || right.digits.is_empty() {

@@ -49,7 +49,8 @@ impl Numeric {
             2 => (all / 100, all % 100 * 100),
             _ => (all / 1_000, all % 1_000 * 10),
         };
-        let (mut digits, mut start) = ([low as u16; INLINE_DIGITS], INLINE_DIGITS - 1);
+        let mut digits = [low as u16; INLINE_DIGITS];
+        let mut start = INLINE_DIGITS - 1;
         while 0 < high {
             start -= 1;
             digits[start] = (high % 10_000) as u16;
@@ -85,7 +86,8 @@ impl Numeric {
             return None;
         }
         // The decimal places that remain to be filled.
-        let (mut word, mut places) = (0u64, 4 * (i32::from(weight) + 1) + i32::from(scale));
+        let mut word = 0u64;
+        let mut places = 4 * (i32::from(weight) + 1) + i32::from(scale);
         for digit in digits {
             let (factor, part) = match places {
                 4.. => (10_000, digit),
@@ -106,7 +108,8 @@ impl Numeric {
     /// Parses a short decimal without an exponent that fits `numeric(precision, scale)` without rounding.
     pub(crate) fn parse_small(text: &str, typmod: Option<(u32, i32)>) -> Option<Self> {
         let unsigned = text.strip_prefix('-').unwrap_or(text);
-        let (mut word, mut point) = (0i64, None);
+        let mut word = 0i64;
+        let mut point = None;
         if !(1..=18).contains(&unsigned.len()) {
             return None;
         }

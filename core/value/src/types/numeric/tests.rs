@@ -37,7 +37,8 @@ fn shown(result: Result<Numeric, SqlError>) -> String {
 #[test]
 fn operations_agree_with_postgres() {
     check_cases(include_str!("cases.tsv"), |fields| {
-        let (left, right) = (expanded(fields[1]), expanded(fields[2]));
+        let left = expanded(fields[1]);
+        let right = expanded(fields[2]);
         let places = || right.to_integer::<i32>("integer").unwrap();
         let result = match fields[0] {
             "add" => left.add(&right),

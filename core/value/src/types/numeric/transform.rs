@@ -106,7 +106,8 @@ fn forward(values: &mut [u64], twiddles: &[Vec<u64>]) {
         for block in values.chunks_exact_mut(roots.len() * 2) {
             let (low, high) = block.split_at_mut(roots.len());
             for ((low, high), root) in low.iter_mut().zip(high).zip(roots) {
-                let (left, right) = (*low, *high);
+                let left = *low;
+                let right = *high;
                 *low = add(left, right);
                 *high = mul(sub(left, right), *root);
             }
@@ -120,7 +121,8 @@ fn backward(values: &mut [u64], twiddles: &[Vec<u64>]) {
         for block in values.chunks_exact_mut(roots.len() * 2) {
             let (low, high) = block.split_at_mut(roots.len());
             for ((low, high), root) in low.iter_mut().zip(high).zip(roots) {
-                let (left, right) = (*low, mul(*high, *root));
+                let left = *low;
+                let right = mul(*high, *root);
                 *low = add(left, right);
                 *high = sub(left, right);
             }
@@ -146,7 +148,8 @@ fn sub(left: u64, right: u64) -> u64 {
 
 fn mul(left: u64, right: u64) -> u64 {
     let product = u128::from(left) * u128::from(right);
-    let (low, high) = (product as u64, (product >> 64) as u64);
+    let low = product as u64;
+    let high = (product >> 64) as u64;
     // 2^64 is congruent to 2^32 - 1, and 2^96 to -1. Neither correction can overflow again.
     let (rest, borrowed) = low.overflowing_sub(high >> 32);
     let rest = rest.wrapping_sub(u64::from(borrowed) * EPSILON);

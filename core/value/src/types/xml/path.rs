@@ -112,7 +112,7 @@ impl<'a> Parser<'a> {
     fn name_before(&mut self, names: &[&'static str], token: &str) -> Option<&'static str> {
         let mut ahead = *self;
         let name = ahead.name().filter(|_| ahead.eat(token))?;
-        names.iter().copied().find(|own| *own == name).inspect(|_| *self = ahead)
+        names.iter().copied().find(|candidate| *candidate == name).inspect(|_| *self = ahead)
     }
 
     fn literal(&mut self) -> Option<String> {
@@ -141,7 +141,8 @@ impl<'a> Parser<'a> {
         if level + 1 == LEVELS.len() && self.eat("-") {
             return Ok(XPath::Call("-".into(), vec![self.inner(level, "")?]));
         }
-        let (first, mut others) = (self.level(level + 1)?, Vec::new());
+        let first = self.level(level + 1)?;
+        let mut others = Vec::new();
         while let Some(op) = operators.iter().find(|op| self.eat(op)) {
             others.push((*op, self.level(level + 1)?));
         }
@@ -170,7 +171,9 @@ impl<'a> Parser<'a> {
 
     /// Parses an operand that is no path, if one is next.
     fn primary(&mut self) -> Result<Option<XPath>, SqlError> {
-        let (mut number, mut call, mut args) = (*self, *self, Vec::new());
+        let mut number = *self;
+        let mut call = *self;
+        let mut args = Vec::new();
         if let Ok(value) = number.take(|c| c.is_ascii_digit() || c == '.').parse() {
             *self = number;
             return Ok(Some(XPath::Number(value)));

@@ -21,8 +21,10 @@ impl XPathRun<'_> {
     ) -> Result<XPathValue, SqlError> {
         let count = args.len();
         args.extend((count == 0).then(|| Nodes(vec![self.node])));
-        let (text, number) =
-            (|at: usize| self.string(&args[at]), |at: usize| self.number(&args[at]));
+
+        // The arguments are converted to strings, numbers or nodes only when the function needs them.
+        let text = |at: usize| self.string(&args[at]);
+        let number = |at: usize| self.number(&args[at]);
         let node = || args[0].nodes().map(|all| &self.tree.0[all.first().copied().unwrap_or(0)]);
         let checked = |text: String| self.allowance.check(0).map(|()| text);
         Ok(match (name, count) {
@@ -61,9 +63,9 @@ impl XPathRun<'_> {
             ("-", 1) => Number(-number(0)),
             ("sum", 1) => {
                 let mut texts = args[0].nodes()?.iter().map(|at| checked(self.tree.string(*at)));
-                Number(
-                    texts.try_fold(0.0, |sum, own| own.map(|own| sum + self.number(&Text(own))))?,
-                )
+                Number(texts.try_fold(0.0, |sum, node_text| {
+                    node_text.map(|node_text| sum + self.number(&Text(node_text)))
+                })?)
             }
             ("floor", 1) => Number(number(0).floor()),
             ("ceiling", 1) => Number(number(0).ceil()),
@@ -75,7 +77,8 @@ impl XPathRun<'_> {
 
     fn translate(&self, [text, from, to]: [String; 3]) -> Result<XPathValue, SqlError> {
         self.allowance.spend((text.len() + from.len()) as u64 / 4)?;
-        let (mut table, mut to) = (BTreeMap::new(), to.chars());
+        let mut table = BTreeMap::new();
+        let mut to = to.chars();
         for c in from.chars() {
             table.entry(c).or_insert(to.next());
         }

@@ -93,9 +93,11 @@ impl<'a> XPathRun<'a> {
             XPath::Call(name, args) => {
                 self.call(name, args.iter().map(|arg| self.value(arg)).collect::<Result<_, _>>()?)?
             }
-            XPath::Chain(first, others) => others
-                .iter()
-                .try_fold(self.value(first)?, |left, own| self.binary(left, own.0, &own.1))?,
+            XPath::Chain(first, others) => {
+                others.iter().try_fold(self.value(first)?, |left, operation| {
+                    self.binary(left, operation.0, &operation.1)
+                })?
+            }
             XPath::Path(start, predicates, steps) => {
                 let nodes = self.filtered(self.value(start)?.nodes()?.to_vec(), predicates)?;
                 Nodes(steps.iter().try_fold(nodes, |nodes, step| self.step(&nodes, step))?)
@@ -138,8 +140,12 @@ impl<'a> XPathRun<'a> {
         let order = match (left, right) {
             (Nodes(_), Truth(_)) | (Truth(_), Nodes(_)) => by_truth,
             (Nodes(nodes), _) | (_, Nodes(nodes)) => {
-                for own in nodes.iter().map(|at| Text(self.tree.string(*at))) {
-                    let sides = if matches!(left, Nodes(_)) { (&own, right) } else { (left, &own) };
+                for node_text in nodes.iter().map(|at| Text(self.tree.string(*at))) {
+                    let sides = if matches!(left, Nodes(_)) {
+                        (&node_text, right)
+                    } else {
+                        (left, &node_text)
+                    };
                     if self.compare(sides.0, op, sides.1)? {
                         return Ok(true);
                     }
@@ -151,7 +157,7 @@ impl<'a> XPathRun<'a> {
             _ => self.number(left).partial_cmp(&self.number(right)),
         };
         let sign = order.map(|order| ['<', '=', '>'][(order as i8 + 1) as usize]);
-        Ok(if op == "!=" { sign != Some('=') } else { sign.is_some_and(|own| op.contains(own)) })
+        Ok(if op == "!=" { sign != Some('=') } else { sign.is_some_and(|sign| op.contains(sign)) })
     }
 
     fn step(&self, from: &[usize], step: &XPathStep) -> Result<Vec<usize>, SqlError> {
@@ -159,7 +165,7 @@ impl<'a> XPathRun<'a> {
         self.allowance.spend(1)?;
         for at in from {
             let mut nodes = self.tree.axis(*at, step.axis);
-            nodes.retain(|own| self.allowance.check(0).is_ok() && self.passes(*own, step));
+            nodes.retain(|node| self.allowance.check(0).is_ok() && self.passes(*node, step));
             self.allowance.spend(1 + nodes.len() as u64 / 2)?;
             all.extend(self.filtered(nodes, &step.predicates)?);
         }
@@ -178,7 +184,7 @@ impl<'a> XPathRun<'a> {
         work::charge_bytes(uri.len());
         has_type
             && step.name.as_ref().is_none_or(|name| name == node.local_name())
-            && step.uri.as_ref().is_none_or(|own| **own == **uri)
+            && step.uri.as_ref().is_none_or(|wanted_uri| **wanted_uri == **uri)
     }
 
     fn filtered(

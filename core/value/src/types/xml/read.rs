@@ -75,10 +75,11 @@ fn qualified(prefix: StrSpan<'_>, local: StrSpan<'_>) -> String {
 fn reference(text: &str) -> Result<(Reference<'_>, &str), String> {
     let mut stream = Stream::from(text);
     let found = stream.consume_reference().map_err(|error| error.to_string())?;
-    let (own, rest) = text.split_at(stream.pos());
+    let (reference_text, rest) = text.split_at(stream.pos());
     // `xmlparser` returns U+FFFD for a number that is no character.
     let is_written = || {
-        ["fffd;", "65533;"].contains(&own.to_lowercase().trim_start_matches(['&', '#', 'x', '0']))
+        ["fffd;", "65533;"]
+            .contains(&reference_text.to_lowercase().trim_start_matches(['&', '#', 'x', '0']))
     };
     require(found != Reference::Char('\u{fffd}') || is_written(), "A character is invalid.")?;
     Ok((found, rest))
@@ -121,7 +122,9 @@ impl Reader {
     }
 
     fn push(&mut self, kind: XmlKind, name: String, value: &str) {
-        let (parent, end, value) = (self.open, self.nodes.len() + 1, value.to_owned());
+        let parent = self.open;
+        let end = self.nodes.len() + 1;
+        let value = value.to_owned();
         self.nodes.push(XmlNode { kind, name, value, parent, end, namespace: 0 });
     }
 
@@ -139,7 +142,9 @@ impl Reader {
 
     /// Reads the whole text, or that of an entity within `level` others.
     fn tokens(&mut self, tokens: Tokenizer<'_>, level: usize) -> Checked {
-        let (outer, mut is_dtd) = (self.open, false);
+        // Each element that begins in this text must also end in it, so `outer` must be the open element at the end.
+        let outer = self.open;
+        let mut is_dtd = false;
         for token in tokens {
             work::charge(1);
             require(self.nodes.len() <= NODES_MAX, "There are too many nodes.")?;
@@ -151,7 +156,7 @@ impl Reader {
                     self.leaf(
                         XmlKind::Instruction,
                         &target,
-                        content.map_or("", |own| own.as_str()),
+                        content.map_or("", |content| content.as_str()),
                     );
                 }
                 Token::Comment { text, .. } => self.leaf(XmlKind::Comment, "", &text),
@@ -174,8 +179,8 @@ impl Reader {
                 }
                 Token::Attribute { prefix, local, value, .. } => {
                     match (prefix.as_str(), local.as_str()) {
-                        (own @ "", "xmlns") | ("xmlns", own) => {
-                            self.push(XmlKind::Namespace, own.into(), "")
+                        (declared_prefix @ "", "xmlns") | ("xmlns", declared_prefix) => {
+                            self.push(XmlKind::Namespace, declared_prefix.into(), "")
                         }
                         _ => self.push(XmlKind::Attribute, qualified(prefix, local), ""),
                     }
@@ -199,7 +204,8 @@ impl Reader {
 
     /// Adds an entity. References to characters are replaced now, and those to entities when it is used.
     fn define(&mut self, name: &str, definition: EntityDefinition<'_>) -> Checked {
-        let (mut text, mut rest) = (String::new(), "");
+        let mut text = String::new();
+        let mut rest = "";
         if let EntityDefinition::EntityValue(value) = definition {
             rest = value.as_str();
         }

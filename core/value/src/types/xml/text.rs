@@ -33,9 +33,10 @@ impl<'a> DeclaredXml<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let mut rest = text.strip_prefix("<?xml")?;
         let [version, _, standalone] = ["version", "encoding", "standalone"].map(|name| {
-            let own = rest.strip_prefix(BLANKS)?.trim_ascii_start().strip_prefix(name)?;
-            let own = own.trim_ascii_start().strip_prefix('=')?.trim_ascii_start();
-            let (value, after) = own.strip_prefix(['"', '\''])?.split_once(&own[..1])?;
+            let after_name = rest.strip_prefix(BLANKS)?.trim_ascii_start().strip_prefix(name)?;
+            let quoted_value = after_name.trim_ascii_start().strip_prefix('=')?.trim_ascii_start();
+            let (value, after) =
+                quoted_value.strip_prefix(['"', '\''])?.split_once(&quoted_value[..1])?;
             rest = after;
             Some(value)
         });
@@ -63,13 +64,14 @@ impl<'a> DeclaredXml<'a> {
 
 /// Joins the values that are not null. The result declares what all of them declare.
 pub(crate) fn concat(values: &[Datum]) -> Result<Datum, SqlError> {
-    let (mut body, mut common) = (String::new(), None);
+    let mut body = String::new();
+    let mut common = None;
     for value in values.iter().filter(|value| !value.is_null()) {
-        let own = DeclaredXml::of(value.get::<&Compound>()?.text());
-        let all = common.get_or_insert(own);
-        all.version = own.version.filter(|_| own.version == all.version);
-        all.standalone = all.standalone.min(own.standalone);
-        body.push_str(own.body);
+        let declared = DeclaredXml::of(value.get::<&Compound>()?.text());
+        let all = common.get_or_insert(declared);
+        all.version = declared.version.filter(|_| declared.version == all.version);
+        all.standalone = all.standalone.min(declared.standalone);
+        body.push_str(declared.body);
         check_size(body.len())?;
     }
     common.map_or(Ok(Datum::Null), |all| datum(&(all.declaration() + &body)))

@@ -56,25 +56,30 @@ impl XmlTree {
     /// Returns the nodes whose parent is `at`.
     fn members(&self, at: usize) -> impl Iterator<Item = usize> {
         let within = move |next: usize| (next < self.0[at].end).then_some(next);
-        successors(within(at + 1), move |own| within(self.0[*own].end))
+        successors(within(at + 1), move |member| within(self.0[*member].end))
     }
 
     /// Returns the attributes or the namespaces in a start tag.
     fn attached(&self, at: usize, kind: XmlKind) -> impl Iterator<Item = usize> {
-        let all = self.members(at).take_while(|own| self.0[*own].is_attached());
-        all.inspect(|_| work::charge(1)).filter(move |own| self.0[*own].kind == kind)
+        let all = self.members(at).take_while(|member| self.0[*member].is_attached());
+        all.inspect(|_| work::charge(1)).filter(move |member| self.0[*member].kind == kind)
     }
 
     /// Returns the nodes of an axis of XPath, the nearest first.
     pub(super) fn axis(&self, at: usize, axis: &str) -> Vec<usize> {
-        let (node, mut names) = (&self.0[at], BTreeSet::new());
-        let upwards = successors(Some(at), |own| (0 < *own).then_some(self.0[*own].parent));
+        let node = &self.0[at];
+        let mut names = BTreeSet::new();
+        let upwards = successors(Some(at), |descendant| {
+            (0 < *descendant).then_some(self.0[*descendant].parent)
+        });
         let mut all: Vec<usize> = match axis {
             "self" => return vec![at],
             "attribute" => return self.attached(at, XmlKind::Attribute).collect(),
             "namespace" if node.kind == XmlKind::Element => {
-                let all = upwards.flat_map(|own| self.attached(own, XmlKind::Namespace));
-                return all.filter(|own| names.insert(self.0[*own].local_name())).collect();
+                let all = upwards.flat_map(|ancestor| self.attached(ancestor, XmlKind::Namespace));
+                return all
+                    .filter(|namespace| names.insert(self.0[*namespace].local_name()))
+                    .collect();
             }
             "child" => self.members(at).collect(),
             "parent" => upwards.skip(1).take(1).collect(),
@@ -86,10 +91,13 @@ impl XmlTree {
             _ => self.members(node.parent).collect(), // siblings
         };
         work::charge(all.len() as u64 / 8);
-        let (is_before, is_after) = (axis.starts_with("preceding"), axis.starts_with("following"));
-        all.retain(|own| match &self.0[*own] {
-            _ if *own == at => axis.ends_with("self"),
-            other => !(other.is_attached() || is_before && at < other.end || is_after && *own < at),
+        let is_before = axis.starts_with("preceding");
+        let is_after = axis.starts_with("following");
+        all.retain(|candidate| match &self.0[*candidate] {
+            _ if *candidate == at => axis.ends_with("self"),
+            other => {
+                !(other.is_attached() || is_before && at < other.end || is_after && *candidate < at)
+            }
         });
         if is_before {
             all.reverse();
@@ -108,10 +116,13 @@ impl XmlTree {
 
     /// Returns a node as XML. An element declares the outer namespaces that it uses.
     pub(crate) fn markup(&self, at: usize) -> Result<String, SqlError> {
-        let (mut out, mut seen) = (String::new(), BTreeSet::new());
+        let mut out = String::new();
+        let mut seen = BTreeSet::new();
         let used = self.0[at..self.0[at].end].iter().map(|node| node.namespace);
-        let is_outer = |own: &usize| (2..at).contains(own) && !self.0[*own].value.is_empty();
-        let outer = Vec::from_iter(used.filter(|own| is_outer(own) && seen.insert(*own)));
+        let is_outer =
+            |namespace: &usize| (2..at).contains(namespace) && !self.0[*namespace].value.is_empty();
+        let outer =
+            Vec::from_iter(used.filter(|namespace| is_outer(namespace) && seen.insert(*namespace)));
         self.write(at, &outer, &mut out)?;
         work::charge(out.len() as u64 / 32);
         Ok(out)
@@ -119,7 +130,8 @@ impl XmlTree {
 
     fn write(&self, at: usize, outer: &[usize], out: &mut String) -> Result<(), SqlError> {
         stack::check()?;
-        let (name, value) = (self.0[at].name.as_str(), self.0[at].value.as_str());
+        let name = self.0[at].name.as_str();
+        let value = self.0[at].value.as_str();
         work::charge(1);
         let children = self.axis(at, "child");
         match self.0[at].kind {
@@ -127,23 +139,27 @@ impl XmlTree {
                 out.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
                 children
                     .iter()
-                    .try_for_each(|own| self.write(*own, &[], out).map(|()| out.push('\n')))?;
+                    .try_for_each(|child| self.write(*child, &[], out).map(|()| out.push('\n')))?;
             }
             XmlKind::Element => {
                 out.extend(["<", name]);
-                for own in self.attached(at, XmlKind::Namespace).chain(outer.iter().copied()) {
-                    let name = format!("xmlns:{}", self.0[own].name);
-                    write_attribute(out, name.trim_end_matches(':'), &self.0[own].value)?;
+                // Declare the namespaces of the element, and those in `outer`, which it inherits from its ancestors.
+                for namespace in self.attached(at, XmlKind::Namespace).chain(outer.iter().copied())
+                {
+                    let name = format!("xmlns:{}", self.0[namespace].name);
+                    write_attribute(out, name.trim_end_matches(':'), &self.0[namespace].value)?;
                 }
-                for own in self.attached(at, XmlKind::Attribute) {
-                    write_attribute(out, &self.0[own].name, &self.0[own].value)?;
+                for attribute in self.attached(at, XmlKind::Attribute) {
+                    write_attribute(out, &self.0[attribute].name, &self.0[attribute].value)?;
                 }
+                // An element without children is one tag.
                 out.push_str(if children.is_empty() { "/>" } else { ">" });
-                children.iter().try_for_each(|own| self.write(*own, &[], out))?;
+                children.iter().try_for_each(|child| self.write(*child, &[], out))?;
                 out.extend(["</", name, ">"].into_iter().filter(|_| !children.is_empty()));
             }
             XmlKind::Attribute | XmlKind::Namespace | XmlKind::Text => escape(out, value, false),
             XmlKind::Cdata => {
+                // A CDATA section cannot contain `]]>`, so that text is split between two sections.
                 out.extend(["<![CDATA[", &value.replace("]]>", "]]]]><![CDATA[>"), "]]>"])
             }
             XmlKind::Comment => out.extend(["<!--", value, "-->"]),

@@ -65,7 +65,8 @@ impl Binder<'_> {
         let distinct = call.distinct;
         let mut aggregate =
             Aggregate { kind, name, args, arg_types, distinct, filter, order_by, ty: ty.clone() };
-        let (innermost, depth) = (self.levels.len() - 1, self.level_of(&mut aggregate));
+        let innermost = self.levels.len() - 1;
+        let depth = self.level_of(&mut aggregate);
         if depth < innermost {
             let is_moved = self.move_out(&mut aggregate, depth, position)?;
             // The levels between read the result, and not the arguments.
@@ -102,7 +103,7 @@ impl Binder<'_> {
             expr.walk(&mut |part| match part {
                 Expr::Column(_) => depth = Some(innermost),
                 Expr::Param(slot @ SLOT_BASE..) => {
-                    depth = depth.max(self.source_of(*slot).map(|(own, _)| own))
+                    depth = depth.max(self.source_of(*slot).map(|(source_depth, _)| source_depth))
                 }
                 Expr::Subquery(number) => {
                     let subquery =
@@ -110,7 +111,7 @@ impl Binder<'_> {
                     open.extend(
                         subquery
                             .into_iter()
-                            .flat_map(|own| own.operands())
+                            .flat_map(|subquery| subquery.operands())
                             .map(|expr| expr.clone()),
                     );
                 }
@@ -124,7 +125,9 @@ impl Binder<'_> {
     fn source_of(&self, slot: usize) -> Option<(usize, usize)> {
         self.levels.iter().skip(1).enumerate().find_map(|(depth, inner)| {
             inner.captures.iter().find_map(|capture| match capture {
-                (own, Expr::Column(column)) if *own == slot => Some((depth, *column)),
+                (captured_slot, Expr::Column(column)) if *captured_slot == slot => {
+                    Some((depth, *column))
+                }
                 _ => None, // another value, or one that this level only passes on
             })
         })
@@ -167,13 +170,15 @@ impl Binder<'_> {
         let mut open: Vec<&mut Expr> = aggregate.exprs_mut().collect();
         while let Some(part) = open.pop() {
             match *part {
-                Expr::Param(slot) => match self.source_of(slot).filter(|(own, _)| *own == depth) {
-                    Some((_, GROUPING_BASE..)) => {
-                        return refused("aggregate function calls cannot be nested");
+                Expr::Param(slot) => {
+                    match self.source_of(slot).filter(|(source_depth, _)| *source_depth == depth) {
+                        Some((_, GROUPING_BASE..)) => {
+                            return refused("aggregate function calls cannot be nested");
+                        }
+                        Some((_, column)) => *part = Expr::Column(column),
+                        None => {} // has the same value in both levels
                     }
-                    Some((_, column)) => *part = Expr::Column(column),
-                    None => {} // has the same value in both levels
-                },
+                }
                 Expr::Subquery(_) => {
                     return Ok(false);
                 }
@@ -209,13 +214,14 @@ impl Binder<'_> {
 
     /// Records an argument before WITHIN GROUP, and the values that its subqueries read.
     pub(super) fn note_direct_argument(&mut self, argument: &Typed) {
-        let (level, mut open) = (self.level(), vec![argument.expr.clone()]);
+        let level = self.level();
+        let mut open = vec![argument.expr.clone()];
         while let Some(expr) = open.pop() {
             expr.walk(&mut |part| {
                 if let Expr::Subquery(at) = part
-                    && let Some(Some(own)) = level.subqueries.get_mut(*at)
+                    && let Some(Some(subquery)) = level.subqueries.get_mut(*at)
                 {
-                    open.extend(own.operands().map(|operand| operand.clone()));
+                    open.extend(subquery.operands().map(|operand| operand.clone()));
                 }
             });
             level.direct_arguments.push((expr, argument.position));
@@ -245,15 +251,17 @@ impl Binder<'_> {
     ) -> Result<LogicalPlan, SqlError> {
         let level = self.level();
         let mut aggregates = std::mem::take(&mut level.aggregates);
+
+        // A collated key groups by its sort key. An extra aggregate keeps one original value for each group.
         let mut members = Vec::new();
-        for (at, own) in grouping
+        for (at, aggregate) in grouping
             .keys
             .iter()
             .enumerate()
             .filter_map(|(at, key)| Some((at, representative(key)?)))
         {
-            members.push((own.args[0].clone(), at, aggregates.len()));
-            aggregates.push(own);
+            members.push((aggregate.args[0].clone(), at, aggregates.len()));
+            aggregates.push(aggregate);
         }
         // The other clauses are compared with the keys as they were before their subqueries became columns.
         let mut computed = grouping.keys.clone();
@@ -264,16 +272,23 @@ impl Binder<'_> {
             }
             computed.iter_mut().for_each(|key| applied.place(key));
         });
-        let (scope, named) = (std::mem::take(&mut level.scope), std::mem::take(&mut level.named));
+        let scope = std::mem::take(&mut level.scope);
+        let named = std::mem::take(&mut level.named);
+
+        // Add the used columns that depend on a grouped primary key as further keys.
         let mut used: Vec<usize> = exprs.iter().flat_map(|expr| expr.columns()).collect();
         used.extend(level.exprs().into_iter().flat_map(|expr| expr.columns()));
-        used.extend(level.direct_arguments.iter().flat_map(|own| own.0.columns()));
+        used.extend(level.direct_arguments.iter().flat_map(|argument| argument.0.columns()));
         let keyed_tables = add_dependent_keys(&scope, &mut grouping, &used, exprs);
+
+        // Compute each GROUPING call from the number of the grouping set, which follows the keys and aggregates.
         let number = grouping.keys.len() + aggregates.len();
         let groupings = std::mem::take(&mut level.groupings);
         let groupings = groupings.iter().map(|call| grouping_value(call, &grouping, number));
         let groupings = groupings.collect::<Result<Vec<_>, _>>()?;
         let keys = &grouping.keys;
+
+        // Rewrite the expressions to read the grouped rows. A column that is not grouped is an error.
         let regroup = Regroup {
             keys,
             members: &members,
@@ -317,26 +332,26 @@ fn add_dependent_keys(
         return add_dependent_columns(scope, keys, used);
     }
     shardforge_base::budget::search(keys.len() * sets.iter().map(Vec::len).sum::<usize>());
-    let shared = (0..keys.len()).filter(|at| sets.iter().all(|own| own.contains(at)));
+    let shared = (0..keys.len()).filter(|at| sets.iter().all(|set| set.contains(at)));
     let mut shared = Vec::from_iter(shared.map(|at| keys[at].clone()));
     let needed =
         Vec::from_iter(used.iter().copied().filter(|at| !keys.contains(&Expr::Column(*at))));
-    let (mut determined, mut tables) =
-        (shared.clone(), add_dependent_columns(scope, &mut shared, &needed));
+    let mut determined = shared.clone();
+    let mut tables = add_dependent_columns(scope, &mut shared, &needed);
     // A whole row keeps the columns that a set lacks.
     let of_rows = add_dependent_columns(scope, &mut determined, used);
     for expr in exprs {
         expr.walk(&mut |part| {
             if let Expr::Row { items, is_whole: true, .. } = part
-                && items.iter().all(|own| determined.contains(own))
+                && items.iter().all(|field| determined.contains(field))
             {
                 shared.push(part.clone());
                 tables.extend(&of_rows);
             }
         });
     }
-    shared.retain(|own| !keys.contains(own));
-    sets.iter_mut().for_each(|own| own.extend(keys.len()..keys.len() + shared.len()));
+    shared.retain(|key| !keys.contains(key));
+    sets.iter_mut().for_each(|set| set.extend(keys.len()..keys.len() + shared.len()));
     keys.append(&mut shared);
     tables
 }
@@ -345,10 +360,10 @@ fn add_dependent_keys(
 /// Returns the OIDs of these tables.
 fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) -> Vec<u32> {
     // A widened integer of USING determines the column of its side. Views of earlier programs rely on that.
-    for own in scope.columns.iter().filter(|own| own.cast_from.is_some()) {
-        let (key, is_integer) =
-            (Expr::Column(own.index), matches!(own.ty, DataType::Int4 | DataType::Int8));
-        if is_integer && keys.contains(&own.value(key.clone())) && !keys.contains(&key) {
+    for column in scope.columns.iter().filter(|column| column.cast_from.is_some()) {
+        let key = Expr::Column(column.index);
+        let is_integer = matches!(column.ty, DataType::Int4 | DataType::Int8);
+        if is_integer && keys.contains(&column.value(key.clone())) && !keys.contains(&key) {
             keys.push(key);
         }
     }
@@ -391,7 +406,7 @@ impl Regroup<'_> {
             *expr = Expr::Column(at);
             return Ok(());
         }
-        if let Some(&(_, key, at)) = self.members.iter().find(|own| own.0 == *expr) {
+        if let Some(&(_, key, at)) = self.members.iter().find(|member| member.0 == *expr) {
             // The key is null in a grouping set without it.
             let is_grouped = Expr::IsNull { expr: Box::new(Expr::Column(key)), negated: true };
             *expr = super::row::only_if(is_grouped, Expr::Column(self.keys.len() + at));

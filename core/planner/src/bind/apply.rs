@@ -39,7 +39,8 @@ pub(super) fn apply_with(
 
 /// Returns the conditions that AND joins in a filter. They are no branches, because the optimizer orders them.
 pub(super) fn conjuncts(filter: &mut Expr) -> Vec<&mut Expr> {
-    let (mut open, mut parts) = (vec![filter], Vec::new());
+    let mut open = vec![filter];
+    let mut parts = Vec::new();
     while let Some(part) = open.pop() {
         match part {
             Expr::And(inner) => open.extend(inner.iter_mut().rev()),

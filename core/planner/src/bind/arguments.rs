@@ -20,7 +20,8 @@ pub(super) fn arranged<'a>(
     let Some(def) = overloads.iter().find(|def| count < def.names.len()) else {
         return Ok(Cow::Borrowed(args));
     };
-    let (mut all, mut used) = (args[..count].to_vec(), count);
+    let mut all = args[..count].to_vec();
+    let mut used = count;
     for (at, parameter) in def.names.iter().enumerate().skip(count) {
         let given = args[count..].iter().find_map(|arg| match &arg.kind {
             ExprKind::Named { name, value } if name.text == *parameter => Some((**value).clone()),

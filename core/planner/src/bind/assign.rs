@@ -22,8 +22,10 @@ impl Binder<'_> {
         assignments: &[Assignment],
     ) -> Result<Vec<(usize, Expr)>, SqlError> {
         let mut bound: Vec<(usize, Expr)> = Vec::with_capacity(assignments.len());
-        let (mut row, mut subscripted) = (None, Vec::new());
+        let mut row = None;
+        let mut subscripted = Vec::new();
         for assignment in assignments {
+            // Resolve the column, and check that it can be assigned.
             let name = &assignment.column;
             let place = self.target.position(table, name)?;
             self.respell_assigned(name, place);
@@ -41,8 +43,12 @@ impl Binder<'_> {
             if has_subscripts || assignment.value.kind != ExprKind::Default {
                 check_generated(column)?;
             }
-            let of_view =
-                self.target.views.first().map(|own| self.view_default(&own.view, place, column));
+            // The default of a target view replaces that of the column.
+            let of_view = self
+                .target
+                .views
+                .first()
+                .map(|target_view| self.view_default(&target_view.view, place, column));
             let default = of_view.as_ref().unwrap_or(&column.default);
             let value = match (&assignment.value.kind, default) {
                 _ if has_subscripts => {
@@ -50,7 +56,7 @@ impl Binder<'_> {
                     budget::search(assignments.len());
                     let changes = assignments
                         .iter()
-                        .filter(|own| own.column == *name && !own.subscripts.is_empty());
+                        .filter(|change| change.column == *name && !change.subscripts.is_empty());
                     self.within(Clause::Update, |binder| {
                         binder.with_elements(table, ordinal, place, changes, &mut row)
                     })?
@@ -68,12 +74,16 @@ impl Binder<'_> {
                 }
             };
             bound.push((ordinal, value));
-            if let Some((source, Typed { ty: DataType::Row(own), .. })) = &row
+            // In `SET (a, b) = (x, y)`, the row must have one field for each column.
+            if let Some((source, Typed { ty: DataType::Row(row_type), .. })) = &row
                 && matches!(source.kind, ExprKind::Row(_))
             {
                 budget::search(assignments.len());
-                if assignments.iter().filter(|own| own.value.position == source.position).count()
-                    != own.fields.len()
+                if assignments
+                    .iter()
+                    .filter(|sibling| sibling.value.position == source.position)
+                    .count()
+                    != row_type.fields.len()
                 {
                     return Err(wrong_count(source));
                 }

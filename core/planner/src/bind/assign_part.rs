@@ -21,7 +21,11 @@ impl Binder<'_> {
         value: Typed,
     ) -> Result<(), SqlError> {
         let (name, parts) = target;
-        let (mut ty, mut path, mut last) = (column.ty.clone(), Vec::new(), name);
+
+        // Follow the subscripts and fields to the type of the assigned part.
+        let mut ty = column.ty.clone();
+        let mut path = Vec::new();
+        let mut last = name;
         for step in steps(parts) {
             let inner = inner_type(&ty, step, last).map_err(|error| error.at(name.position))?;
             path.extend(self.step_arguments(&ty, step)?);
@@ -30,6 +34,8 @@ impl Binder<'_> {
             }
             ty = inner;
         }
+
+        // Cast the value to that type.
         let from = value.ty.base_name();
         let value = if ty.typmod() == -1 {
             value
@@ -47,6 +53,8 @@ impl Binder<'_> {
                 .hint("You will need to rewrite or cast the expression.")
                 .at(name.position));
         };
+
+        // Append the length of the path, the value and the path to the arguments of `assign`.
         if !matches!(whole, Expr::Call { function: FunctionId::ASSIGN, .. }) {
             *whole = changed(Expr::Const(Datum::Null, column.ty.clone()), &column.ty);
         }
@@ -63,13 +71,15 @@ impl Binder<'_> {
         step: &[ColumnPart],
     ) -> Result<Vec<Expr>, SqlError> {
         if let (DataType::Row(row), [ColumnPart::Field(field)]) = (ty, step) {
-            let at = row.fields.iter().take_while(|(own, _)| *own != field.text).count();
+            let at =
+                row.fields.iter().take_while(|(field_name, _)| *field_name != field.text).count();
             return Ok(vec![
                 Expr::constant(Record::datum(row, vec![Datum::Null; row.fields.len()])),
                 number(at),
             ]);
         }
-        let (is_slice, mut args) = (is_slice(step), Vec::new());
+        let is_slice = is_slice(step);
+        let mut args = Vec::new();
         if let DataType::Array(element) = ty {
             args.push(Expr::constant(Datum::array((**element).clone(), Vec::new())));
             args.extend([Expr::constant(Datum::Bool(is_slice)), number(step.len())]);
@@ -138,7 +148,7 @@ fn inner_type(ty: &DataType, step: &[ColumnPart], name: &Name) -> Result<DataTyp
         |field: &Name| format!("cannot assign to field \"{field}\" of column \"{name}\" because");
     let message = match (ty, step) {
         (DataType::Row(row), [ColumnPart::Field(field)]) => {
-            let found = row.fields.iter().find(|(own, _)| *own == field.text);
+            let found = row.fields.iter().find(|(field_name, _)| *field_name == field.text);
             return found.map(|(_, ty)| ty.clone()).ok_or_else(|| {
                 let message =
                     format!("{} there is no such column in data type {ty}", refusal(field));
@@ -174,7 +184,7 @@ pub(super) fn steps(parts: &[ColumnPart]) -> impl Iterator<Item = &[ColumnPart]>
 }
 
 fn is_slice(step: &[ColumnPart]) -> bool {
-    step.iter().any(|own| matches!(own, ColumnPart::Slice(..)))
+    step.iter().any(|part| matches!(part, ColumnPart::Slice(..)))
 }
 
 fn number(value: usize) -> Expr {

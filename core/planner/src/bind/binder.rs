@@ -300,7 +300,7 @@ impl<'a> Binder<'a> {
             members: None,
             default_collation: names
                 .scope()
-                .and_then(|own| own.catalog.default_collation(own.database)),
+                .and_then(|scope| scope.catalog.default_collation(scope.database)),
         }
     }
 
@@ -394,9 +394,10 @@ impl<'a> Binder<'a> {
         }
         let before = self.detached.len();
         exprs.into_iter().try_for_each(|expr| self.detach_part(expr))?;
-        let numbers = BTreeSet::from_iter(self.detached[before..].iter().map(|own| own.number));
+        let numbers =
+            BTreeSet::from_iter(self.detached[before..].iter().map(|subquery| subquery.number));
         for pending in &mut self.level().subqueries {
-            pending.take_if(|own| numbers.contains(&own.number));
+            pending.take_if(|subquery| numbers.contains(&subquery.number));
         }
         Ok(())
     }
@@ -406,24 +407,25 @@ impl<'a> Binder<'a> {
         let Expr::Subquery(at) = *expr else {
             return expr.children_mut().into_iter().try_for_each(|part| self.detach_part(part));
         };
-        let Some(mut own) = self.level().subqueries[at].clone() else {
+        let Some(mut subquery) = self.level().subqueries[at].clone() else {
             return Err(SqlError::unsupported("a subquery in this place"));
         };
         // Its result is kept for the whole statement, and an inner WITH query can have other rows each time.
         let is_repeated = self.levels.iter().any(|level| !level.captures.is_empty())
             || self.visible_ctes.iter().any(|cte| matches!(cte.state, CteState::SecondTerm { .. }));
-        if is_repeated && own.plan.nodes().any(|node| matches!(node, LogicalPlan::Cte { .. })) {
+        if is_repeated && subquery.plan.nodes().any(|node| matches!(node, LogicalPlan::Cte { .. }))
+        {
             return Err(SqlError::unsupported("a subquery that reads a WITH query in this place"));
         }
-        own.operands().try_for_each(|operand| self.detach_part(operand))?;
-        let is_volatile = own.plan.has_expr(Expr::is_volatile);
+        subquery.operands().try_for_each(|operand| self.detach_part(operand))?;
+        let is_volatile = subquery.plan.has_expr(Expr::is_volatile);
         let row = Expr::constant(if is_volatile { Datum::Null } else { Datum::Int8(0) });
         let operands =
-            [row].into_iter().chain(own.operands().map(|operand| operand.clone())).collect();
-        *expr = Expr::Deferred { number: own.number, is_volatile, operands };
+            [row].into_iter().chain(subquery.operands().map(|operand| operand.clone())).collect();
+        *expr = Expr::Deferred { number: subquery.number, is_volatile, operands };
         budget::search(self.detached.len());
-        if self.detached.iter().all(|known| known.number != own.number) {
-            self.detached.push(Subquery { is_deferred: true, ..own });
+        if self.detached.iter().all(|known| known.number != subquery.number) {
+            self.detached.push(Subquery { is_deferred: true, ..subquery });
         }
         Ok(())
     }

@@ -30,6 +30,8 @@ impl Binder<'_> {
         if call.bare && !is_procedure {
             return self.bare_call(name, position);
         }
+
+        // Find the routines and built-in functions with this name. The call may also be a special form or a cast.
         let mut routines = self.routines_for(call)?;
         let mut is_built_in = routines.is_empty() && !is_procedure;
         if is_built_in && let Some(value) = self.special_call(call, position)? {
@@ -42,6 +44,8 @@ impl Binder<'_> {
         if let Some(value) = (!is_procedure && built_in.is_empty()).then(cast).flatten() {
             return value;
         }
+
+        // Bind the arguments.
         let given = if is_built_in {
             arranged(built_in, &call.args, position)?
         } else {
@@ -49,7 +53,7 @@ impl Binder<'_> {
         };
         let is_aggregate = call.over.is_none()
             && (built_in.iter().any(|def| def.aggregate().is_some())
-                || routines.iter().any(|own| own.form.is_aggregate()));
+                || routines.iter().any(|routine| routine.form.is_aggregate()));
         let captures: Vec<usize> =
             self.levels.iter().filter(|_| is_aggregate).map(|level| level.captures.len()).collect();
         if call.over.is_some() {
@@ -62,6 +66,8 @@ impl Binder<'_> {
         // Only `arranged` places the names of arguments for a built-in function.
         let has_names = has_routines && positional_count(&call.args)? < call.args.len();
         let candidates = self.candidates(call, if has_names { &[] } else { built_in }, &types);
+
+        // A cast or a built-in function can take precedence over the routines.
         if has_routines && !is_procedure {
             if let Some(cast) = self.cast_before_routines(call, &args, &routines, position) {
                 return cast;
@@ -86,6 +92,8 @@ impl Binder<'_> {
             }
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
+
+        // Check the privileges, and bind the chosen function.
         self.require_call(call, chosen.function)?;
         self.trace_call(call, &chosen);
         if self.default_collation.is_some() || args.iter().any(|arg| arg.collation.is_some()) {
@@ -127,7 +135,7 @@ impl Binder<'_> {
     fn require_call(&self, call: &FunctionCall, function: &FunctionDef) -> Result<(), SqlError> {
         self.require_function(function.oid)?;
         let schema = call.name.schema().filter(|_| extension_of(function.oid).is_some());
-        schema.map_or(Ok(()), |own| self.require_schema(&call.name, &own.text))
+        schema.map_or(Ok(()), |schema| self.require_schema(&call.name, &schema.text))
     }
 
     /// Returns the built-in functions that a call with arguments of these types can mean.
@@ -137,13 +145,14 @@ impl Binder<'_> {
         all: &[&'static FunctionDef],
         types: &[DataType],
     ) -> Vec<Candidate> {
-        let (schema, count) = (call.name.schema().map(|schema| schema.text.as_str()), types.len());
+        let schema = call.name.schema().map(|schema| schema.text.as_str());
+        let count = types.len();
         let visible = all.iter().filter(|def| {
             self.sees(def.oid, schema)
                 && (def.oid != UNACCENT_BY_TEXT || types.first() != Some(&DataType::Unknown))
         });
         let fitting = visible.filter_map(|def| match call.variadic {
-            true => Candidate::new(def, def.args).filter(|own| own.args.len() == count),
+            true => Candidate::new(def, def.args).filter(|candidate| candidate.args.len() == count),
             false => registry::spelled_out(def, count),
         });
         fitting.collect()
@@ -159,13 +168,15 @@ impl Binder<'_> {
         is_procedure: bool,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if chosen.routine.as_ref().is_some_and(|own| own.options.is_procedure) != is_procedure {
+        if chosen.routine.as_ref().is_some_and(|routine| routine.options.is_procedure)
+            != is_procedure
+        {
             return Err(wrong_kind(call, &types_of(&args), is_procedure).at(position));
         }
-        if let Some(own) = chosen.routine.as_deref()
-            && let RoutineForm::Aggregate(steps, _) = &own.form
+        if let Some(routine) = chosen.routine.as_deref()
+            && let RoutineForm::Aggregate(steps, _) = &routine.form
         {
-            return self.defined_aggregate(call, own, &**steps, args, captures, position);
+            return self.defined_aggregate(call, routine, &**steps, args, captures, position);
         }
         check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
         let rules = self.result_rules(chosen.function, &args);
@@ -177,7 +188,7 @@ impl Binder<'_> {
                 Ok(self.aggregate(call, kind, chosen, args, captures, position)?.ruled(rules))
             }
 
-            (None, None, Some(own)) => self.routine_call(call, &own, args, position),
+            (None, None, Some(routine)) => self.routine_call(call, &routine, args, position),
             (None, None, None) if call.variadic && chosen.function.variadic => {
                 self.spread_call(chosen, args, position)
             }
@@ -204,8 +215,8 @@ impl Binder<'_> {
             scope
                 .catalog
                 .extensions(scope.database)
-                .find(|own| own.name == name)
-                .map(|own| own.schema.as_str())
+                .find(|extension| extension.name == name)
+                .map(|extension| extension.schema.as_str())
         };
         all.iter().copied().filter(|def| home(def) == Some(schema.text.as_str())).collect()
     }
@@ -273,7 +284,8 @@ impl Binder<'_> {
         args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (function, mut candidate) = (candidate.function, candidate.clone());
+        let function = candidate.function;
+        let mut candidate = candidate.clone();
         let collation = self.common_collation(&args)?;
         // A function that takes any type sees only the value. So it gets the name for an OID.
         let named = |(arg, ty): (Typed, &DataType)| match ty {
@@ -301,12 +313,12 @@ impl Binder<'_> {
         let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
             // The argument of `pg_typeof` has its effects and its number of rows.
             Some(value)
-                if args
-                    .iter()
-                    .any(|own| own.expr.is_volatile() || super::sets::reads_set(&own.expr)) =>
+                if args.iter().any(|argument| {
+                    argument.expr.is_volatile() || super::sets::reads_set(&argument.expr)
+                }) =>
             {
                 let body = Box::new(Expr::Const(value, candidate.returns.clone()));
-                Expr::Let { values: args.into_iter().map(|own| own.expr).collect(), body }
+                Expr::Let { values: args.into_iter().map(|argument| argument.expr).collect(), body }
             }
             Some(value) => Expr::Const(value, candidate.returns.clone()),
             None if self.is_collated(&collation, &candidate.args) => {
@@ -352,7 +364,8 @@ pub(super) fn is_plain(call: &FunctionCall) -> bool {
 
 /// Returns the error 42809 if the clauses of a call do not fit the kind of its function.
 fn check_clauses(call: &FunctionCall, function: &FunctionDef) -> Result<(), SqlError> {
-    let (name, has_group) = (&call.name.name().text, !call.within_group.is_empty());
+    let name = &call.name.name().text;
+    let has_group = !call.within_group.is_empty();
     let message = match function.implementation {
         Implementation::Aggregate(kind) if kind.is_ordered_set() && !has_group => {
             format!("WITHIN GROUP is required for ordered-set aggregate {name}")

@@ -49,7 +49,7 @@ impl Binder<'_> {
         if !is_direct
             || matches!(arg.ty, DataType::Row(_)) && is_textual(&to)
             || !can_cast(&arg.ty, &to, CastContext::Explicit)
-            || routines.iter().any(|own| own.declared_oids().eq([arg.declared_oid()]))
+            || routines.iter().any(|routine| routine.declared_oids().eq([arg.declared_oid()]))
         {
             return None;
         }
@@ -79,8 +79,8 @@ impl Binder<'_> {
             .names
             .scope()
             .filter(|_| call.name.schema().is_none() && !self.resolver.is_stored());
-        let home = scope.and_then(|own| own.type_schema(own.path, &call.name.name().text));
-        if home.is_some_and(|own| own.starts_with("pg_temp")) {
+        let home = scope.and_then(|scope| scope.type_schema(scope.path, &call.name.name().text));
+        if home.is_some_and(|schema| schema.starts_with("pg_temp")) {
             return None;
         }
         let is_domain = self.type_rules(&ty).domain.is_some();
@@ -94,7 +94,8 @@ impl Binder<'_> {
     }
 
     fn may_be_cast(&self, call: &FunctionCall) -> bool {
-        let is_named = call.args.iter().any(|own| matches!(own.kind, ExprKind::Named { .. }));
+        let is_named =
+            call.args.iter().any(|argument| matches!(argument.kind, ExprKind::Named { .. }));
         is_plain(call) && !call.variadic && !is_named && self.resolved_routine(&call.name).is_none()
     }
 
@@ -111,7 +112,7 @@ impl Binder<'_> {
             && self.may_be_cast(call)
             && !matches!(from, DataType::Row(_))
             && can_cast(from, &to, CastContext::Explicit)
-            && !routines.iter().any(|own| own.declared_oids().eq([from.oid()]))
+            && !routines.iter().any(|routine| routine.declared_oids().eq([from.oid()]))
     }
 
     /// Whether a name can refer to a built-in type.
@@ -134,7 +135,7 @@ pub(super) fn cast_call(
     if let [ty] = types
         && binder.can_be_built_in(name)
         && let Ok(to) = DataType::from_sql_name(&name.name().text, &[])
-        && binder.sees(to.oid(), name.schema().map(|own| own.text.as_str()))
+        && binder.sees(to.oid(), name.schema().map(|schema| schema.text.as_str()))
         && can_cast(ty, &to, CastContext::Explicit)
         && (binder.resolver.is_stored() || !matches!(ty, DataType::Row(_)))
         && let Some(arg) = args.into_iter().next()

@@ -52,7 +52,8 @@ impl Binder<'_> {
 
     /// Casts a value to type `to` implicitly.
     pub(super) fn coerce(&mut self, value: Typed, to: &DataType) -> Result<Typed, SqlError> {
-        let (from, position) = (value.ty.clone(), value.position);
+        let from = value.ty.clone();
+        let position = value.position;
         match self.try_coerce(value, to, CastContext::Implicit)? {
             Some(value) => Ok(value),
             None => Err(cannot_cast(&from, to, position)),
@@ -61,7 +62,8 @@ impl Binder<'_> {
 
     /// Casts a value to boolean. `what` is the name of the clause for the error message.
     pub(super) fn boolean(&mut self, value: Typed, what: &str) -> Result<Typed, SqlError> {
-        let (from, position) = (value.ty.base_name().into_owned(), value.position);
+        let from = value.ty.base_name().into_owned();
+        let position = value.position;
         match self.try_coerce(value, &DataType::Bool, CastContext::Implicit)? {
             Some(value) => Ok(value),
             None => {
@@ -79,7 +81,8 @@ impl Binder<'_> {
         to: &DataType,
         column: &str,
     ) -> Result<Expr, SqlError> {
-        let (from, position) = (value.ty.base_name().into_owned(), value.position);
+        let from = value.ty.base_name().into_owned();
+        let position = value.position;
         let is_computed = !matches!(value.expr, Expr::Const(..) | Expr::Cast { .. });
         let ty =
             if is_computed && to.typmod() != -1 { value.ty.without_modifier() } else { value.ty };
@@ -176,13 +179,13 @@ fn limits_length(ty: &DataType) -> bool {
 
 /// Whether the text form of a type means the same in every session.
 fn is_session_independent(ty: &DataType) -> bool {
-    if let Some(own) = ty.range_family() {
-        return own.bound.is_string() || is_session_independent(&own.bound);
+    if let Some(family) = ty.range_family() {
+        return family.bound.is_string() || is_session_independent(&family.bound);
     }
-    if let DataType::Compound(own) = ty {
+    if let DataType::Compound(compound) = ty {
         return ty.is_geometric()
             || matches!(
-                own.oid,
+                compound.oid,
                 oid::MONEY | oid::INET | oid::CIDR | oid::MACADDR | oid::MACADDR8 | oid::PG_LSN
             );
     }

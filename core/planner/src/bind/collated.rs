@@ -67,7 +67,7 @@ impl KeyRule {
 
 /// Whether a type is `oidvector` or that of its arrays.
 fn is_shorter_first(ty: &DataType) -> bool {
-    matches!(if let DataType::Array(own) = ty { &**own } else { ty }, DataType::OidVector)
+    matches!(if let DataType::Array(element) = ty { &**element } else { ty }, DataType::OidVector)
 }
 
 /// Returns the error for an operation that cannot use a nondeterministic collation.
@@ -113,12 +113,13 @@ impl Binder<'_> {
         }
         let has_order =
             takes_default_collation(ty) || collation.is_some() && is_textual(scalar(ty));
-        let Some(own) = self.locale(collation, "string comparison")?.filter(|_| has_order) else {
+        let Some(locale) = self.locale(collation, "string comparison")?.filter(|_| has_order)
+        else {
             return Ok(Datum::Null);
         };
         // The equality of `citext` ignores collations.
-        let is_deterministic = own.is_deterministic || !scalar(ty).is_string();
-        let tag = own.tag.as_ref().filter(|_| purpose == KeyUse::Order || !is_deterministic);
+        let is_deterministic = locale.is_deterministic || !scalar(ty).is_string();
+        let tag = locale.tag.as_ref().filter(|_| purpose == KeyUse::Order || !is_deterministic);
         Ok(tag.map_or(Datum::Null, |tag| Datum::text(&string_rule(tag, is_deterministic))))
     }
 
@@ -150,8 +151,8 @@ impl Binder<'_> {
             || self.is_collated(&both[1].collation, [&both[0].ty, &both[1].ty])
         {
             let collation = self.merged(&both[0].collation, &both[1].collation, 0)?;
-            for own in both {
-                self.key_rule(&collation, &own.ty, KeyUse::of(op))?.apply(own);
+            for operand in both {
+                self.key_rule(&collation, &operand.ty, KeyUse::of(op))?.apply(operand);
             }
         }
         Ok(())
@@ -159,14 +160,14 @@ impl Binder<'_> {
 
     /// Returns the keys by which rows are equal, or `None` if these are their columns.
     pub(super) fn row_keys(&self, fields: &[Field]) -> Result<Option<Vec<Expr>>, SqlError> {
-        if fields.iter().all(|own| own.collation.is_none()) {
+        if fields.iter().all(|field| field.collation.is_none()) {
             return Ok(None);
         }
         let mut keys = Vec::new();
-        for (at, own) in fields.iter().enumerate() {
-            self.check_agreement(&own.collation)?;
+        for (at, field) in fields.iter().enumerate() {
+            self.check_agreement(&field.collation)?;
             keys.push(
-                self.key_rule(&own.collation, &own.ty, KeyUse::Equality)?.key(Expr::Column(at)),
+                self.key_rule(&field.collation, &field.ty, KeyUse::Equality)?.key(Expr::Column(at)),
             );
         }
         Ok(keys.iter().any(|key| !matches!(key, Expr::Column(_))).then_some(keys))
@@ -202,11 +203,12 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         for ((left, right), number) in first.iter().zip(second).zip(1..) {
             let both = [&left.collation, &self.merged(&left.collation, &right.collation, 0)?]
-                .map(|own| oid_of(&outside(own)));
+                .map(|collation| oid_of(&outside(collation)));
             // If the default order is that of "C", the binder does not record that a `name` has this collation.
             let may_be_name = self.default_collation.is_none() && both == [None, Some(C_COLLATION)];
             if both[0] != both[1] && !may_be_name && !self.resolver.is_stored() {
-                let (name, [one, other]) = (&cte.name, both.map(|oid| self.collation_name(oid)));
+                let name = &cte.name;
+                let [one, other] = both.map(|oid| self.collation_name(oid));
                 let message = format!(
                     "recursive query \"{name}\" column {number} has collation \"{one}\" in non-recursive term but collation \"{other}\" overall"
                 );
@@ -229,8 +231,8 @@ pub(super) fn set_by_keys(
     keys: Vec<Expr>,
     fields: &[Field],
 ) -> LogicalPlan {
-    let types = keys.iter().zip(fields).map(|(key, own)| {
-        if let Expr::Call { ty, .. } = key { ty.clone() } else { own.ty.clone() }
+    let types = keys.iter().zip(fields).map(|(key, field)| {
+        if let Expr::Call { ty, .. } = key { ty.clone() } else { field.ty.clone() }
     });
     // Null fields of rows are equal.
     let row = Expr::Row { ty: unnamed_row(types.collect()), items: keys.clone(), is_whole: true };

@@ -80,9 +80,14 @@ impl Binder<'_> {
         mut args: Vec<Expr>,
         collation: &Collation,
     ) -> Result<Expr, SqlError> {
-        let (function, name) = (chosen.function, chosen.function.name);
+        let function = chosen.function;
+        let name = chosen.function.name;
+
+        // Searches, case conversions and the larger or smaller of two values depend on the locale directly.
         if let Some(what) = search_of(chosen)
-            && self.locale(collation, "string comparison")?.is_some_and(|own| !own.is_deterministic)
+            && self
+                .locale(collation, "string comparison")?
+                .is_some_and(|locale| !locale.is_deterministic)
         {
             return Err(nondeterministic(what));
         } else if (LOWER..=INITCAP).contains(&function.oid) && self.has_ascii_case(collation) {
@@ -95,6 +100,8 @@ impl Binder<'_> {
         } else if name.ends_with("_larger") || name.ends_with("_smaller") {
             return self.extreme(name.ends_with("_larger"), args, &chosen.returns, collation);
         }
+
+        // A function that compares its arguments receives their sort keys instead.
         let purpose = match (function.implementation, name) {
             (Implementation::Compare(op), _) if !name.contains("pattern") => {
                 Some(KeyUse::of(op.sign()))
@@ -147,13 +154,15 @@ impl Binder<'_> {
             _ => "regular expressions",
         };
         match (self.locale(collation, what)?, test) {
-            (Some(own), _) if !own.is_deterministic => Err(nondeterministic(what)),
-            (own, Expr::Like { expr, pattern, escape, negated, case_insensitive: true })
-                if own.is_some_and(CollationDefinition::is_turkic)
+            (Some(locale), _) if !locale.is_deterministic => Err(nondeterministic(what)),
+            (locale, Expr::Like { expr, pattern, escape, negated, case_insensitive: true })
+                if locale.is_some_and(CollationDefinition::is_turkic)
                     || self.has_ascii_case(collation) =>
             {
-                let [expr, pattern] = [expr, pattern].map(|value| match own {
-                    Some(own) if own.is_turkic() => Box::new(change_case(*value, LOWER, own)),
+                let [expr, pattern] = [expr, pattern].map(|value| match locale {
+                    Some(locale) if locale.is_turkic() => {
+                        Box::new(change_case(*value, LOWER, locale))
+                    }
                     _ => Box::new(change_ascii_case(*value, LOWER)),
                 });
                 Ok(Expr::Like { expr, pattern, escape, negated, case_insensitive: false })
@@ -172,15 +181,18 @@ impl Binder<'_> {
         is_procedure: bool,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (collation, kind, name) =
-            (self.common_collation(&args)?, chosen.function.aggregate(), chosen.function.name);
-        if chosen.routine.as_ref().is_some_and(|own| own.kind() == "aggregate")
+        let collation = self.common_collation(&args)?;
+        let kind = chosen.function.aggregate();
+        let name = chosen.function.name;
+        if chosen.routine.as_ref().is_some_and(|routine| routine.kind() == "aggregate")
             && self.collation_argument(&collation).is_some()
         {
             return Err(SqlError::unsupported("a user-defined aggregate with this collation")
                 .at(position)
                 .hint("Apply COLLATE \"default\" to its arguments."));
         }
+
+        // `min` and `max` aggregate pairs of sort key and value. The result is the value of the chosen pair.
         if matches!(kind, Some(AggregateKind::Min | AggregateKind::Max))
             && self.key_rule(&collation, &args[0].ty, KeyUse::Order)?.0.is_some()
         {
@@ -199,6 +211,8 @@ impl Binder<'_> {
             );
             return Ok(Typed::new(Expr::Field { record, at: 1 }, ty, position).collated(collation));
         }
+
+        // DISTINCT and `mode` compare for equality. Only `count` can take sort keys instead of the values.
         for arg in args.iter_mut().filter(|_| call.distinct || kind == Some(AggregateKind::Mode)) {
             let rule = self.clause_rule(arg, KeyUse::Equality)?;
             if rule.0.is_some() && kind != Some(AggregateKind::Count) {
@@ -206,6 +220,8 @@ impl Binder<'_> {
             }
             rule.apply(arg);
         }
+
+        // The result keeps the collation, unless it has a row type that no argument has.
         let types = types_of(&args);
         let result = self.chosen_call(call, chosen, args, captures, is_procedure, position)?;
         let is_other_row = matches!(scalar(&result.ty), DataType::Row(_))

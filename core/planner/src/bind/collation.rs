@@ -38,7 +38,9 @@ pub(super) fn implicit(oid: Option<u32>) -> Collation {
 
 /// Returns the collation of a row with such fields.
 pub(super) fn of_fields(all: impl Iterator<Item = Collation> + Clone) -> Collation {
-    all.clone().any(|own| own.is_some()).then(|| Arc::new(Derivation::Fields(all.collect())))
+    all.clone()
+        .any(|collation| collation.is_some())
+        .then(|| Arc::new(Derivation::Fields(all.collect())))
 }
 
 /// Returns the collation of a field of a row.
@@ -99,7 +101,11 @@ pub fn named_collation(
             .ok_or_else(|| SqlError::unsupported("this collation here"));
     };
     let oid = scope.collation(name)?;
-    scope.catalog.routine(oid).map_or(Ok(()), |own| names.use_schema(&own.schema)).map(|()| oid)
+    scope
+        .catalog
+        .routine(oid)
+        .map_or(Ok(()), |routine| names.use_schema(&routine.schema))
+        .map(|()| oid)
 }
 
 /// Returns the collation for a column that is made from a result, unless it is the default.
@@ -135,8 +141,8 @@ pub fn key_collation(
     table: &Rc<TableDescriptor>,
     names: &dyn Names,
 ) -> Result<Option<u32>, SqlError> {
-    let (mut binder, expr) =
-        (Binder::new(names, &[]), shardforge_parser::parse_expression(&stored.text)?);
+    let mut binder = Binder::new(names, &[]);
+    let expr = shardforge_parser::parse_expression(&stored.text)?;
     binder.resolver = NameResolver::of(stored);
     let value = binder.over(&expr, Some(table), Clause::Where, |binder| binder.value(&expr))?;
     binder.locale(&value.collation, "index expression").map(|_| oid_of(&outside(&value.collation)))
@@ -146,7 +152,7 @@ impl Typed {
     /// Returns the value with a collation, if its type can have that one.
     #[inline]
     pub(super) fn collated(mut self, collation: Collation) -> Self {
-        self.collation = collation.filter(|own| match **own {
+        self.collation = collation.filter(|derivation| match **derivation {
             Derivation::Fields(_) => matches!(scalar(&self.ty), DataType::Row(_)),
             _ => is_textual(scalar(&self.ty)),
         });
@@ -216,7 +222,7 @@ impl<'a> Binder<'a> {
     /// Gives a variable of a routine its collation: its own, that of its type, or that of the call.
     pub(super) fn collate_variable(&self, mut value: Typed) -> Typed {
         if let DataType::Row(row) = scalar(&value.ty) {
-            value.collation = of_fields(row.rules.iter().map(|own| implicit(own.collation)));
+            value.collation = of_fields(row.rules.iter().map(|rules| implicit(rules.collation)));
         }
         self.collate_row(&mut value);
         self.collate_domain(&mut value);
@@ -234,10 +240,10 @@ impl<'a> Binder<'a> {
         let domain = value.rules.domain;
         if domain.is_some() && !matches!(value.collation.as_deref(), Some(Derivation::Explicit(..)))
         {
-            let own = implicit(
+            let domain_collation = implicit(
                 self.names.scope().and_then(|scope| scope.catalog.domain_collation(domain)),
             );
-            value.collation = own.or(value.collation.take());
+            value.collation = domain_collation.or(value.collation.take());
         }
     }
 
@@ -246,8 +252,10 @@ impl<'a> Binder<'a> {
         &self,
         operands: impl IntoIterator<Item = &'v Typed>,
     ) -> Result<Collation, SqlError> {
-        let mut all = operands.into_iter().filter(|own| own.collation.is_some());
-        all.try_fold(None, |common, own| self.merged(&common, &own.collation, own.position))
+        let mut all = operands.into_iter().filter(|operand| operand.collation.is_some());
+        all.try_fold(None, |common, operand| {
+            self.merged(&common, &operand.collation, operand.position)
+        })
     }
 
     /// Does the same for two collations. `position` is that of the second value.
@@ -321,7 +329,7 @@ impl<'a> Binder<'a> {
             Some(oid) => oid,
         };
         let of_user = || Some(self.names.scope()?.catalog.collation(oid)?.1);
-        BUILT_IN_COLLATIONS.get(&oid).map(|own| &own.1).or_else(of_user).map(Some).ok_or_else(
+        BUILT_IN_COLLATIONS.get(&oid).map(|entry| &entry.1).or_else(of_user).map(Some).ok_or_else(
             || {
                 let message = format!("could not determine which collation to use for {what}");
                 SqlError::new(sqlstate::INDETERMINATE_COLLATION, message).hint(USE_COLLATE)

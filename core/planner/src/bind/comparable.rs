@@ -21,13 +21,13 @@ pub(super) fn comparable(expr: &Expr) -> Expr {
     if let Expr::Column(_) = expr {
         return expr.clone();
     }
-    let mut own = expr.with_copied_locals().unwrap_or_else(|_| expr.clone());
+    let mut form = expr.with_copied_locals().unwrap_or_else(|_| expr.clone());
     // A rule can make constants, and a constant array can need a rule.
     for _ in 0..2 {
-        rewrite(&mut own);
-        own = own.normalized();
+        rewrite(&mut form);
+        form = form.normalized();
     }
-    own
+    form
 }
 
 fn taken(expr: &mut Expr) -> Expr {
@@ -42,7 +42,7 @@ fn rewrite(expr: &mut Expr) {
 
 /// Rewrites a node whose operands have their form.
 fn rewritten(mut node: Expr) -> Expr {
-    let is_null = |own: &Expr| matches!(own, Expr::Const(Datum::Null, _));
+    let is_null = |expr: &Expr| matches!(expr, Expr::Const(Datum::Null, _));
     match &mut node {
         Expr::Call { function: FunctionId::CHECK_DOMAIN, args, .. } => return taken(&mut args[1]),
         Expr::Const(Datum::Null, ty) => *ty = DataType::Unknown,
@@ -56,7 +56,8 @@ fn rewritten(mut node: Expr) -> Expr {
         Expr::Or(parts) => return connective(false, take(parts)),
         Expr::Not(inner) => return opposite(taken(inner)),
         Expr::Compare { op, left, right } => return compare(*op, taken(left), taken(right)),
-        Expr::Case { otherwise, .. } => drop(otherwise.take_if(|own| is_null(own))),
+        Expr::Case { otherwise, .. } => drop(otherwise.take_if(|branch| is_null(branch))),
+        // `a IN (x, y)` becomes `a = x OR a = y`. ANY and ALL over listed elements are expanded likewise.
         Expr::InList { expr, list, negated } => {
             let op = if *negated { CompareOp::Ne } else { CompareOp::Eq };
             return with_each(op, expr, take(list), *negated);
@@ -83,15 +84,18 @@ fn rewritten(mut node: Expr) -> Expr {
             return connective(*all, items.into_iter().map(one).collect());
         }
         Expr::Quantified { test, .. } => rewrite(test),
-        Expr::Like { pattern, escape, .. } if let Some(own) = escape.as_deref() => {
-            let args = vec![taken(pattern), own.clone()];
+        // `a LIKE p ESCAPE e` becomes `a LIKE like_escape(p, e)`.
+        Expr::Like { pattern, escape, .. } if let Some(escape_char) = escape.as_deref() => {
+            let args = vec![taken(pattern), escape_char.clone()];
             (**pattern, *escape) =
                 (Expr::Call { function: LIKE_ESCAPE, args, ty: DataType::Text }, None);
         }
         Expr::IsDistinct { left, right, negated } => match (&mut **left, &mut **right) {
-            (own, null) | (null, own) if is_null(null) => {
-                return Expr::IsNull { expr: Box::new(taken(own)), negated: !*negated };
+            // `a IS DISTINCT FROM NULL` becomes `a IS NOT NULL`.
+            (operand, null) | (null, operand) if is_null(null) => {
+                return Expr::IsNull { expr: Box::new(taken(operand)), negated: !*negated };
             }
+            // Two row constructors are compared field by field.
             (
                 Expr::Row { items, is_whole: false, .. },
                 Expr::Row { items: others, is_whole: false, .. },
@@ -125,19 +129,23 @@ fn cast(mut expr: Expr, from: &DataType, to: &DataType, explicit: bool) -> Expr 
     budget::step();
     match (&mut expr, to) {
         (Expr::Const(Datum::Null, _), _) => return expr,
-        (Expr::Const(value, _), _) if let Some(own) = converted(value, [from, to], explicit) => {
-            return own;
+        (Expr::Const(value, _), _)
+            if let Some(constant) = converted(value, [from, to], explicit) =>
+        {
+            return constant;
         }
         (Expr::Array { element, items }, DataType::Array(inner)) if !to.is_nested() => {
             let to = if element.element().is_some() { to } else { inner };
-            let items = take(items).into_iter().map(|own| cast(own, element, to, explicit));
+            let items = take(items)
+                .into_iter()
+                .map(|element_expr| cast(element_expr, element, to, explicit));
             return Expr::Array { items: items.collect(), element: plain(to) };
         }
         (Expr::Row { ty, items, is_whole: false }, DataType::Row(row))
             if items.len() == row.fields.len() =>
         {
             let all = take(items).into_iter().zip(ty.types().zip(row.types()));
-            let items = all.map(|(own, (from, to))| cast(own, from, to, explicit)).collect();
+            let items = all.map(|(field, (from, to))| cast(field, from, to, explicit)).collect();
             return Expr::Row { ty: row.clone(), items, is_whole: true };
         }
         (_, DataType::Oid) if from.names_objects() => return expr,
@@ -145,7 +153,8 @@ fn cast(mut expr: Expr, from: &DataType, to: &DataType, explicit: bool) -> Expr 
         _ => {} // is one value
     }
     let has_modifier = to.typmod() != -1;
-    let (mut from, step) = (plain(from), plain(to));
+    let mut from = plain(from);
+    let step = plain(to);
     // The length of a bit string decides which bits of a number it gets.
     if from != step
         && !(has_modifier
@@ -170,9 +179,10 @@ fn converted(value: &Datum, [from, to]: [&DataType; 2], explicit: bool) -> Optio
         return None;
     }
     budget::build(value.size_bytes());
-    let own = expr::cast(value, from, to, explicit, &EvalContext::new(&Zone::default())).ok()?;
-    budget::build(own.size_bytes());
-    Some(Expr::Const(own, plain(to)))
+    let cast_value =
+        expr::cast(value, from, to, explicit, &EvalContext::new(&Zone::default())).ok()?;
+    budget::build(cast_value.size_bytes());
+    Some(Expr::Const(cast_value, plain(to)))
 }
 
 /// Replaces the field of a table's row on the optional side of a join by its column. That is null without the row.
@@ -183,9 +193,9 @@ pub(super) fn simplify_field(expr: &mut Expr) {
             (Expr::IsNull { expr: tested, negated: true }, Expr::Row { items, is_whole: true, .. }),
         ] = &mut branches[..]
         && items.contains(tested)
-        && let Some(own) = items.get_mut(*at)
+        && let Some(field) = items.get_mut(*at)
     {
-        *expr = taken(own);
+        *expr = taken(field);
     }
 }
 
@@ -193,10 +203,10 @@ pub(super) fn simplify_field(expr: &mut Expr) {
 fn elements(array: &Expr) -> Option<Vec<Expr>> {
     let all = match array {
         Expr::Array { element, items } if element.element().is_none() => items.clone(),
-        Expr::Const(Datum::Array(own), _) => own
+        Expr::Const(Datum::Array(constant), _) => constant
             .items
             .iter()
-            .map(|item| rewritten(Expr::Const(item.clone(), own.element.clone())))
+            .map(|item| rewritten(Expr::Const(item.clone(), constant.element.clone())))
             .collect(),
         _ => return None,
     };
@@ -204,19 +214,19 @@ fn elements(array: &Expr) -> Option<Vec<Expr>> {
 }
 
 fn with_each(op: CompareOp, left: &Expr, items: Vec<Expr>, all: bool) -> Expr {
-    connective(all, items.into_iter().map(|own| compare(op, left.clone(), own)).collect())
+    connective(all, items.into_iter().map(|right| compare(op, left.clone(), right)).collect())
 }
 
 /// Returns a comparison. Integers of all widths are compared alike.
 fn compare(op: CompareOp, left: Expr, right: Expr) -> Expr {
     use DataType::{Int2, Int4, Int8};
-    let [left, right] = [left, right].map(|mut own| match &mut own {
+    let [left, right] = [left, right].map(|mut operand| match &mut operand {
         Expr::Cast { expr, from: Int2, to: Int4, .. }
         | Expr::Cast { expr, from: Int2 | Int4, to: Int8, .. } => taken(expr),
-        Expr::Const(value, Int2 | Int4) if let Some(own) = value.as_i64() => {
-            Expr::constant(Datum::Int8(own))
+        Expr::Const(value, Int2 | Int4) if let Some(integer) = value.as_i64() => {
+            Expr::constant(Datum::Int8(integer))
         }
-        _ => own,
+        _ => operand,
     });
     Expr::compare(op, left, right)
 }
@@ -232,7 +242,7 @@ fn connective(is_and: bool, parts: Vec<Expr>) -> Expr {
     }
     budget::steps(all.len());
     all.sort_by_cached_key(
-        |own| !matches!(own, Expr::Compare { right, .. } if right.columns().is_empty()),
+        |part| !matches!(part, Expr::Compare { right, .. } if right.columns().is_empty()),
     );
     match all.len() {
         1 => all.remove(0),

@@ -21,10 +21,12 @@ impl Binder<'_> {
         // A call with the name of a type would be a cast.
         let is_built_in = !candidates(&function.text).is_empty()
             && DataType::from_sql_name(&function.text, &[]).is_err();
-        let exists =
-            is_built_in || self.names.scope().is_some_and(|own| !own.routines(&name).is_empty());
-        let is_row =
-            self.levels.iter().all(|own| matches!(own.scope.by_name(&table.text), Lookup::Nothing));
+        let exists = is_built_in
+            || self.names.scope().is_some_and(|scope| !scope.routines(&name).is_empty());
+        let is_row = self
+            .levels
+            .iter()
+            .all(|level| matches!(level.scope.by_name(&table.text), Lookup::Nothing));
         if error.state != sqlstate::UNDEFINED_COLUMN || !exists || !is_row {
             return Err(error);
         }

@@ -42,10 +42,11 @@ impl WantedKey {
         let has_class = |named: &OperatorClass| {
             index
                 .class(table, at)
-                .is_some_and(|own| (own.family, own.ty) == (named.family, named.ty))
+                .is_some_and(|class| (class.family, class.ty) == (named.family, named.ty))
         };
-        self.collation.is_none_or(|own| own == collation.unwrap_or(DEFAULT_COLLATION))
-            && self.class.is_none_or(has_class)
+        self.collation.is_none_or(|wanted_collation| {
+            wanted_collation == collation.unwrap_or(DEFAULT_COLLATION)
+        }) && self.class.is_none_or(has_class)
     }
 }
 
@@ -60,8 +61,9 @@ impl Binder<'_> {
     /// Returns the position of the index of ON CONSTRAINT. The body of a routine keeps that constraint under any name.
     fn named_arbiter(&mut self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
         let key = arbiter_key(name.position);
-        let recorded = self.resolver.resolved().and_then(|own| own.routines.get(&key)).copied();
-        let recorded = recorded.filter(|oid| table.indexes.iter().any(|own| own.oid == *oid));
+        let recorded =
+            self.resolver.resolved().and_then(|resolved| resolved.routines.get(&key)).copied();
+        let recorded = recorded.filter(|oid| table.indexes.iter().any(|index| index.oid == *oid));
         let is_named = |index: &IndexDescriptor| {
             index.constraint && recorded.map_or(index.name == name.text, |oid| oid == index.oid)
         };
@@ -86,6 +88,8 @@ impl Binder<'_> {
         clause: &OnConflict,
     ) -> Result<BoundConflict, SqlError> {
         self.level().scope = self.target_scope(table, alias, 0);
+
+        // Find the arbiters: the indexes whose conflicts the clause handles.
         let indexes = match &clause.target {
             ConflictTarget::Any if clause.update.is_some() => {
                 let message =
@@ -100,6 +104,8 @@ impl Binder<'_> {
             }
             ConflictTarget::Constraint(name) => vec![self.named_arbiter(table, name)?],
         };
+
+        // An arbiter cannot be deferrable, and DO UPDATE needs a unique index.
         let is_refused = |index: &&IndexDescriptor| {
             !index.unique && (index.options.deferred.is_some() || clause.update.is_some())
         };
@@ -115,6 +121,8 @@ impl Binder<'_> {
                 ),
             });
         }
+
+        // An explicit conflict target needs SELECT on the columns of its indexes.
         for at in indexes.iter().filter(|_| clause.target != ConflictTarget::Any) {
             table.indexes[*at]
                 .ordinals(table)
@@ -137,7 +145,7 @@ impl Binder<'_> {
     ) -> Result<Vec<usize>, SqlError> {
         if let Some(key) = keys
             .iter()
-            .find(|own| own.descending || own.nulls_first)
+            .find(|key| key.descending || key.nulls_first)
             .filter(|_| !self.resolver.is_stored())
         {
             let message = format!(
@@ -148,27 +156,31 @@ impl Binder<'_> {
                 SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).at(key.value.position)
             );
         }
+
+        // Bind the keys and the predicate in a form that can be compared with the definition of an index.
         let mut bind = |expr| {
             // As in the definition of an index, no routine is inlined and no name is a variable.
             let is_statement = std::mem::take(&mut self.is_statement);
             let bound = self.within(Clause::Where, |binder| binder.value(expr));
             self.is_statement = is_statement;
-            bound.map(|own| Typed { expr: comparable(&own.expr), ..own })
+            bound.map(|value| Typed { expr: comparable(&value.expr), ..value })
         };
-        let wanted = keys.iter().map(|own| bind(&own.value.expr)).collect::<Result<Vec<_>, _>>()?;
-        let given = predicate.map(bind).transpose()?.map(|own| own.expr);
+        let wanted = keys.iter().map(|key| bind(&key.value.expr)).collect::<Result<Vec<_>, _>>()?;
+        let given = predicate.map(bind).transpose()?.map(|condition| condition.expr);
         given
             .iter()
             .flat_map(Expr::columns)
             .filter(|at| *at < table.columns.len())
             .for_each(|at| self.require_column(table, at, None, privilege::SELECT));
-        let wanted = wanted.into_iter().zip(keys).map(|(value, own)| {
+        let wanted = wanted.into_iter().zip(keys).map(|(value, key)| {
             let collation =
-                own.collation.as_ref().map(|name| self.collation_named(name, &value.ty));
-            let class = own.class.as_ref().map(|name| self.arbiter_class(name));
+                key.collation.as_ref().map(|name| self.collation_named(name, &value.ty));
+            let class = key.class.as_ref().map(|name| self.arbiter_class(name));
             Ok(WantedKey { collation: collation.transpose()?, class: class.transpose()?, value })
         });
         let wanted = wanted.collect::<Result<Vec<_>, SqlError>>()?;
+
+        // An index fits if it has exactly the wanted keys, and the given predicate implies its own.
         let fits = |index: &IndexDescriptor| {
             let bound = index.options.bound.0.get();
             let key = |key: &IndexColumn| match bound.zip(key.column.checked_sub(FIRST_EXPRESSION))
@@ -177,17 +189,19 @@ impl Binder<'_> {
                 None => Expr::Column(key.column.into()),
             };
             let keys: Vec<_> = index.columns.iter().map(key).collect();
-            let names = |own: &WantedKey, at: usize| {
-                own.value.expr == keys[at]
-                    || own.value.expr == Expr::Column(index.declared_at(table, at).into())
+            let names = |wanted_key: &WantedKey, at: usize| {
+                wanted_key.value.expr == keys[at]
+                    || wanted_key.value.expr == Expr::Column(index.declared_at(table, at).into())
             };
             let is_implied = |needed: &Expr| {
                 given.as_ref().is_some_and(|given| given.implies(&comparable(needed)))
             };
             index.is_key()
-                && (0..keys.len()).all(|at| wanted.iter().any(|own| names(own, at)))
-                && wanted.iter().all(|own| {
-                    (0..keys.len()).any(|at| names(own, at) && own.has_options_of(table, index, at))
+                && (0..keys.len()).all(|at| wanted.iter().any(|wanted_key| names(wanted_key, at)))
+                && wanted.iter().all(|wanted_key| {
+                    (0..keys.len()).any(|at| {
+                        names(wanted_key, at) && wanted_key.has_options_of(table, index, at)
+                    })
                 })
                 && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)
         };
@@ -210,7 +224,7 @@ impl Binder<'_> {
         self.protect_action(table, privilege::UPDATE, false)?;
         let width = table.columns.len();
         let mut excluded = self.target_scope(table, Some(&Name::new("excluded", true, 0)), width);
-        excluded.columns.iter_mut().for_each(|own| own.origin = ColumnOrigin::View);
+        excluded.columns.iter_mut().for_each(|column| column.origin = ColumnOrigin::View);
         self.level().scope.columns.append(&mut excluded.columns);
         let mut assignments = self.assignments(table, &update.assignments)?;
         let mut filter = self.where_clause(update.filter.as_ref())?;

@@ -53,40 +53,46 @@ pub fn find_function(
     names: &dyn Names,
 ) -> Option<u32> {
     let binder = Binder::new(names, &[]);
+
+    // Collect the built-in functions and the routines that return one value.
     let mut routines = binder.routines_named(name).ok()?;
     let built_in = binder.built_ins_named(name, !routines.is_empty());
     let built_in = built_in
         .iter()
         .filter(|def| !def.combines_rows() && !def.returns_set() && !def.variadic)
         .filter_map(|def| registry::spelled_out(def, types.len()));
-    routines.retain(|own| {
-        own.kind() == "function"
-            && !own.options.returns_set
-            && own
-                .inputs()
-                .zip(domains)
-                .all(|(own, domain)| own.domain.is_none() || own.domain == *domain)
+    routines.retain(|routine| {
+        routine.kind() == "function"
+            && !routine.options.returns_set
+            && routine.inputs().zip(domains).all(|(parameter, domain)| {
+                parameter.domain.is_none() || parameter.domain == *domain
+            })
     });
-    routines.sort_by_key(|own| std::cmp::Reverse(own.count_domains()));
-    let routines = routines
-        .into_iter()
-        .filter_map(|own| binder.routine_candidate(own, own.signature().cloned().collect(), types));
+    routines.sort_by_key(|routine| std::cmp::Reverse(routine.count_domains()));
+    let routines = routines.into_iter().filter_map(|routine| {
+        binder.routine_candidate(routine, routine.signature().cloned().collect(), types)
+    });
+
+    // Choose an overload, and accept it only if no argument needs a conversion.
     let Choice::One(mut chosen) =
         registry::choose(built_in.chain(routines).collect(), types, types)
     else {
         return None;
     };
     chosen.resolve_types(types).ok()?;
-    let fits = |(own, ty): (&DataType, &DataType)| {
-        own.oid() == ty.oid()
-            || matches!((own, ty), (DataType::Record, _) | (DataType::Text, DataType::Varchar(_)))
+    let fits = |(parameter_type, ty): (&DataType, &DataType)| {
+        parameter_type.oid() == ty.oid()
+            || matches!(
+                (parameter_type, ty),
+                (DataType::Record, _) | (DataType::Text, DataType::Varchar(_))
+            )
     };
     chosen
         .args
         .iter()
         .zip(types)
         .all(fits)
-        .then_some(chosen.routine.as_ref().map_or(chosen.function.oid, |own| own.oid))
+        .then_some(chosen.routine.as_ref().map_or(chosen.function.oid, |routine| routine.oid))
 }
 
 /// Fails if a call does not fit an aggregate. `direct` is the number of parameters before its ORDER BY.
@@ -141,14 +147,14 @@ impl<'a> Binder<'a> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let names = self.names;
-        if let Some(own) = names.scope().and_then(|scope| scope.catalog.routine(oid)) {
-            let places = (0..own.parameters.len())
-                .filter(|at| own.parameters[*at].mode.is_input())
+        if let Some(routine) = names.scope().and_then(|scope| scope.catalog.routine(oid)) {
+            let places = (0..routine.parameters.len())
+                .filter(|at| routine.parameters[*at].mode.is_input())
                 .collect();
             let collation = self.common_collation(&args)?;
-            let (args, types) = self.routine_arguments(own, places, false, args)?;
+            let (args, types) = self.routine_arguments(routine, places, false, args)?;
             return Ok(self
-                .routine_result(own, args, &types, &collation, position)?
+                .routine_result(routine, args, &types, &collation, position)?
                 .collated(collation));
         }
         match functions::by_id(FunctionId(oid))
@@ -175,6 +181,8 @@ impl<'a> Binder<'a> {
         check_call(call, steps.clauses.direct).map_err(|error| error.at(position))?;
         self.require_schema(&call.name, &routine.schema)?;
         self.record_routine(&call.name, routine.oid);
+
+        // Pack the aggregated arguments into one row. The direct arguments stay separate.
         let (mut items, types) = self.routine_arguments(
             routine,
             places(routine, call).unwrap_or_default(),
@@ -185,13 +193,17 @@ impl<'a> Binder<'a> {
         let mut fields = routine.signature().map(field).collect::<Result<Vec<_>, _>>()?;
         let direct =
             Vec::from_iter(items.drain(..steps.clauses.direct.unwrap_or(0).min(items.len())));
-        let (ty, names) = (Arc::new(RowType::new(fields[direct.len()..].to_vec())), self.names);
-        let is_continued = call.over.is_some() && items.iter().any(|own| !own.columns().is_empty());
+        let ty = Arc::new(RowType::new(fields[direct.len()..].to_vec()));
+        let names = self.names;
+        let is_continued =
+            call.over.is_some() && items.iter().any(|argument| !argument.columns().is_empty());
         let row = vec![Typed::new(
             Expr::Row { ty: Arc::clone(&ty), items, is_whole: true },
             DataType::Row(ty),
             position,
         )];
+
+        // Collect the rows of each group with `array_agg`.
         let state = names.scope().and_then(|scope| scope.catalog.data_type(steps.state, -1));
         let (Choice::One(collect), Some(state)) =
             (registry::choose_function("array_agg", &types_of(&row)), state)
@@ -201,28 +213,31 @@ impl<'a> Binder<'a> {
         // As in PostgreSQL, only the functions of an ordered-set aggregate can sort its rows.
         let call = &FunctionCall { within_group: Vec::new(), ..call.clone() };
         let rows = self.chosen_call(call, *collect, row, captures, false, position)?;
+
+        // The call is as volatile as its transition and final routines, and at least stable.
         let mut volatility = 's';
         for oid in steps.finish.into_iter().chain([steps.transition]) {
-            let Some(own) = names.scope().and_then(|scope| scope.catalog.routine(oid)) else {
+            let Some(step_routine) = names.scope().and_then(|scope| scope.catalog.routine(oid))
+            else {
                 continue;
             };
-            names.note_routine(own);
-            volatility = volatility.max(own.options.volatility);
+            names.note_routine(step_routine);
+            volatility = volatility.max(step_routine.options.volatility);
         }
+
+        // The last argument of the call is an array whose element type describes the state and the arguments.
         fields.insert(0, field(&state)?);
         let shape = Datum::array(
             DataType::Row(Arc::new(RowType::new(fields))),
             vec![Datum::Null; is_continued.into()],
         );
-        let (args, ty) = (
-            Vec::from_iter(
-                [Expr::constant(Datum::Oid(routine.oid)), rows.expr]
-                    .into_iter()
-                    .chain(direct)
-                    .chain([Expr::constant(shape)]),
-            ),
-            types.actual(&routine.returns)?,
+        let args = Vec::from_iter(
+            [Expr::constant(Datum::Oid(routine.oid)), rows.expr]
+                .into_iter()
+                .chain(direct)
+                .chain([Expr::constant(shape)]),
         );
+        let ty = types.actual(&routine.returns)?;
         let expr = Expr::Call { function: caller_for(volatility), args, ty: ty.clone() };
         // The steps run with base types. The result of a group without values is not checked.
         let rules = types.rules(&routine.returns, routine.domain);
@@ -255,9 +270,11 @@ impl<'a> Binder<'a> {
                 .and_then(|oid| scope.catalog.routine(oid))
                 .into_iter()
                 .collect(),
-            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => {
-                scope.operators(name).into_iter().filter(|own| visible.contains(&own.oid)).collect()
-            }
+            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => scope
+                .operators(name)
+                .into_iter()
+                .filter(|operator| visible.contains(&operator.oid))
+                .collect(),
             NameResolver::New { .. } | NameResolver::Session => scope.operators(name),
         }
     }
@@ -269,41 +286,42 @@ impl<'a> Binder<'a> {
         operands: &[&Typed],
         key: &ObjectName,
     ) -> Option<Rc<RoutineDescriptor>> {
-        let mut own = self.visible_operators(&operator_name(op, key.position()), key);
+        let mut operators = self.visible_operators(&operator_name(op, key.position()), key);
         // A row without a name fits many types, but has a built-in comparison. PostgreSQL's comparisons hide others with their types.
         if !self.resolver.is_stored() {
-            let is_unnamed = |own: &&Typed| match &own.ty {
+            let is_unnamed = |operand: &&Typed| match &operand.ty {
                 DataType::Row(row) => row.oid == 0,
                 ty => *ty == DataType::Record,
             };
             let has_fields = operands.iter().any(is_unnamed) && comparison(op).is_some();
-            own.retain(|own| !has_fields && !is_reserved_operator(op, own));
+            operators.retain(|operator| !has_fields && !is_reserved_operator(op, operator));
         }
         // An operator for domains wins only if the operands have exactly its types.
-        let typed = operands.iter().find(|own| own.ty != DataType::Unknown);
+        let typed = operands.iter().find(|operand| operand.ty != DataType::Unknown);
         let oids = || {
-            operands.iter().map(|own| {
-                typed.filter(|_| own.ty == DataType::Unknown).unwrap_or(own).declared_oid()
+            operands.iter().map(|operand| {
+                typed.filter(|_| operand.ty == DataType::Unknown).unwrap_or(operand).declared_oid()
             })
         };
-        if let Some(exact) =
-            own.iter().find(|own| 0 < own.count_domains() && own.declared_oids().eq(oids()))
+        if let Some(exact) = operators
+            .iter()
+            .find(|operator| 0 < operator.count_domains() && operator.declared_oids().eq(oids()))
         {
             return Some(Rc::clone(exact));
         }
-        own.sort_by_key(|own| own.count_domains());
-        let types = &Vec::from_iter(operands.iter().map(|own| own.ty.clone()))[..];
-        let own = own.into_iter().filter_map(|own| {
+        operators.sort_by_key(|operator| operator.count_domains());
+        let types = &Vec::from_iter(operands.iter().map(|operand| operand.ty.clone()))[..];
+        let candidates = operators.into_iter().filter_map(|operator| {
             let candidate =
-                self.routine_candidate(own, own.signature().cloned().collect(), types)?;
-            let domains = own.inputs().enumerate().filter(|own| own.1.domain.is_some());
-            Some(Candidate { domains: domains.map(|own| own.0).collect(), ..candidate })
+                self.routine_candidate(operator, operator.signature().cloned().collect(), types)?;
+            let domains = operator.inputs().enumerate().filter(|input| input.1.domain.is_some());
+            Some(Candidate { domains: domains.map(|input| input.0).collect(), ..candidate })
         });
         // A built-in operator hides one with the same types.
-        let own = own.filter(|own| {
+        let candidates = candidates.filter(|candidate| {
             let is_same =
-                |oids: &[u32]| own.args.iter().map(DataType::oid).eq(oids.iter().copied());
-            let mut built_in = functions::operators(op).iter().map(|own| own.function);
+                |oids: &[u32]| candidate.args.iter().map(DataType::oid).eq(oids.iter().copied());
+            let mut built_in = functions::operators(op).iter().map(|operator| operator.function);
             self.resolver.is_stored()
                 || !built_in.any(|def| is_same(def.args) && self.sees(def.oid, None))
         });
@@ -314,11 +332,12 @@ impl<'a> Binder<'a> {
             .collect();
         // Only an operator for exactly these types replaces a comparison or a pattern.
         let is_special = has_no_overloads(op, types);
-        let is_exact = |own: &Candidate| {
-            own.args.iter().map(DataType::oid).eq(assumed.iter().map(DataType::oid))
-                && own.routine.iter().all(|own| own.count_domains() == 0)
+        let is_exact = |candidate: &Candidate| {
+            candidate.args.iter().map(DataType::oid).eq(assumed.iter().map(DataType::oid))
+                && candidate.routine.iter().all(|routine| routine.count_domains() == 0)
         };
-        let mut all: Vec<_> = own.filter(|own| !is_special || is_exact(own)).collect();
+        let mut all: Vec<_> =
+            candidates.filter(|candidate| !is_special || is_exact(candidate)).collect();
         if !all.is_empty()
             && !self.resolver.is_stored()
             && let Choice::One(built_in) =
@@ -376,7 +395,7 @@ impl<'a> Binder<'a> {
             return Ok(None);
         }
         let value = self.operator_call(op, &operands, &implied_key(op, operands, position))?;
-        value.map(|own| self.boolean(own, "a comparison")).transpose()
+        value.map(|test| self.boolean(test, "a comparison")).transpose()
     }
 
     /// Binds one of the comparisons of IN or BETWEEN. A definition records its operator under its number, to show it.
@@ -391,10 +410,10 @@ impl<'a> Binder<'a> {
         if matches!(self.resolver, NameResolver::New { .. })
             && self.has_operators()
             && !operands.into_iter().all(super::row::is_constructor)
-            && let Some(own) =
+            && let Some(operator) =
                 self.operator_for(op, &operands, &implied_key(op, operands, position))
         {
-            self.record_routine(&single(&format!("{IMPLIED}{number}"), position), own.oid);
+            self.record_routine(&single(&format!("{IMPLIED}{number}"), position), operator.oid);
         }
         Ok(self.compare(op, compare, left, right, position)?.expr)
     }
@@ -420,18 +439,19 @@ impl<'a> Binder<'a> {
         operands: &[&Typed],
         key: &ObjectName,
     ) -> Result<Option<Typed>, SqlError> {
-        let Some(own) = self.operator_for(op, operands, key) else { return Ok(None) };
-        let (RoutineForm::Operator(function, _), position) = (&own.form, key.position()) else {
+        let Some(operator) = self.operator_for(op, operands, key) else { return Ok(None) };
+        let (RoutineForm::Operator(function, _), position) = (&operator.form, key.position())
+        else {
             return Ok(None);
         };
-        self.require_schema(key, &own.schema)?;
-        self.record_routine(key, own.oid);
+        self.require_schema(key, &operator.schema)?;
+        self.record_routine(key, operator.oid);
         shardforge_base::budget::steps(
             operands
                 .iter()
-                .map(|own| {
+                .map(|operand| {
                     let mut nodes = 0;
-                    own.expr.walk(&mut |_| nodes += 1);
+                    operand.expr.walk(&mut |_| nodes += 1);
                     nodes
                 })
                 .sum(),
@@ -454,12 +474,12 @@ impl<'a> Binder<'a> {
             parts: ["pg_catalog", "cast"].map(|text| Name::new(text, true, 0)).into(),
         };
         let key = single(&format!("{} as {}", from.oid(), to.oid()), 0);
-        let found = self.visible_operators(&name, &key).into_iter().find(|own| {
-            matches!(own.form, RoutineForm::Cast(_, needed) if needed <= context)
-                && own.count_domains() == 0
-                && own.signature().map(DataType::oid).eq([from.oid(), to.oid()])
+        let found = self.visible_operators(&name, &key).into_iter().find(|cast| {
+            matches!(cast.form, RoutineForm::Cast(_, needed) if needed <= context)
+                && cast.count_domains() == 0
+                && cast.signature().map(DataType::oid).eq([from.oid(), to.oid()])
         });
-        found.map(|own| (own, key))
+        found.map(|cast| (cast, key))
     }
 
     /// Whether a user has defined a cast to a type of a user.
@@ -467,8 +487,8 @@ impl<'a> Binder<'a> {
         let Some(scope) = self.names.scope().filter(|_| ty.user_oid().is_some()) else {
             return false;
         };
-        scope.catalog.operators(scope.database).any(|own| {
-            matches!(own.form, RoutineForm::Cast(..)) && own.signature().nth(1) == Some(ty)
+        scope.catalog.operators(scope.database).any(|routine| {
+            matches!(routine.form, RoutineForm::Cast(..)) && routine.signature().nth(1) == Some(ty)
         })
     }
 
@@ -484,30 +504,40 @@ impl<'a> Binder<'a> {
         self.record_routine(&key, cast.oid);
         let position = value.position;
         let value = match cast.form {
+            // WITHOUT FUNCTION: only the type of the value changes.
             RoutineForm::Cast(Some(function), _) if function == FunctionId::RELABEL.0 => {
                 let [source, target] =
                     [&value.ty, to].map(|ty| Expr::constant(Datum::Oid(ty.oid())));
-                let (args, ty) = (vec![value.expr, source, target], to.without_modifier());
+                let args = vec![value.expr, source, target];
+                let ty = to.without_modifier();
                 Typed::new(
                     Expr::Call { function: FunctionId::RELABEL, args, ty: ty.clone() },
                     ty,
                     position,
                 )
             }
+            // WITH FUNCTION: the function may also take the type modifier, and whether the cast is explicit.
             RoutineForm::Cast(Some(function), _) => {
-                let own = self.names.scope().and_then(|scope| scope.catalog.routine(function));
+                let routine = self.names.scope().and_then(|scope| scope.catalog.routine(function));
                 let built_in =
                     || functions::by_id(FunctionId(function)).map_or(1, |def| def.args.len());
                 let further =
                     [Datum::Int4(to.typmod()), Datum::Bool(context == CastContext::Explicit)].map(
-                        |own| Typed::new(Expr::constant(own.clone()), own.natural_type(), position),
+                        |argument| {
+                            Typed::new(
+                                Expr::constant(argument.clone()),
+                                argument.natural_type(),
+                                position,
+                            )
+                        },
                     );
                 let args = [value]
                     .into_iter()
                     .chain(further)
-                    .take(own.map_or_else(built_in, |own| own.inputs().count()));
+                    .take(routine.map_or_else(built_in, |routine| routine.inputs().count()));
                 self.function_call(function, args.collect(), position)?
             }
+            // WITH INOUT: the value is converted through its text.
             _ => cast_to(
                 cast_to(value, &DataType::Text, CastContext::Explicit)?,
                 &to.without_modifier(),

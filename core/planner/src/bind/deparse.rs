@@ -37,7 +37,10 @@ impl Spelling<'_> {
         tables: &BTreeMap<u32, (usize, String)>,
         column: impl Fn(&ObjectName) -> Option<String>,
     ) -> String {
-        let (resolved, catalog) = (&*stored.resolved, self.scope.catalog);
+        let resolved = &*stored.resolved;
+        let catalog = self.scope.catalog;
+
+        // Index the stored literals by their positions in the text.
         let mut literals = BTreeMap::new();
         for (key, literal) in &resolved.literals {
             literals.extend(literal.positions.iter().map(|at| (*at, (key, &literal.value))));
@@ -49,6 +52,8 @@ impl Spelling<'_> {
                 .filter(|oid| **oid != 0)?;
             Some(Datum::Oid(*oid).to_brief_text(&DataType::Regclass, &self.options))
         };
+
+        // Replace each name with the present name of its object, and print each literal in the session's style.
         with_schemas(respelled(&stored.text, tables, |part| match part {
             TextPart::Function(name) | TextPart::Name(name) if relation(name).is_some() => {
                 relation(name)
@@ -80,7 +85,8 @@ impl Spelling<'_> {
             },
             TextPart::Field(name) => {
                 let mut fields = resolved.fields.iter();
-                let ((table, _), id) = fields.find(|((_, own), _)| *own == name.name().text)?;
+                let ((table, _), id) =
+                    fields.find(|((_, field_name), _)| *field_name == name.name().text)?;
                 Some(quote_ident(&catalog.table_by_oid(*table)?.column_by_id(*id)?.name))
             }
             TextPart::Name(name)
@@ -118,11 +124,13 @@ impl Spelling<'_> {
         });
         let all = stored.resolved.routines.range((position, String::new())..);
         let marks = all.take_while(|(key, _)| key.0 == position).filter_map(|((_, key), oid)| {
-            let own = self.scope.catalog.routine(*oid)?;
-            let number = key.strip_prefix(IMPLIED).and_then(|own| own.parse().ok());
-            let is_bare = number.is_some() || *key == own.name && !has_schema;
-            (own.kind() == "operator" && is_bare && !self.scope.path.contains(&own.schema))
-                .then(|| operator_mark(number, &quote_ident(&own.schema), &own.name))
+            let operator = self.scope.catalog.routine(*oid)?;
+            let number = key.strip_prefix(IMPLIED).and_then(|digits| digits.parse().ok());
+            let is_bare = number.is_some() || *key == operator.name && !has_schema;
+            (operator.kind() == "operator"
+                && is_bare
+                && !self.scope.path.contains(&operator.schema))
+            .then(|| operator_mark(number, &quote_ident(&operator.schema), &operator.name))
         });
         // Of two marks for one comparison the later one counts.
         let marks = String::from_iter(built_in.chain(marks));
@@ -158,50 +166,51 @@ impl Spelling<'_> {
 
     /// Returns the name of a routine, with its schema if the name alone could refer to another one.
     pub(super) fn routine_name(self, oid: u32) -> String {
-        let Some(own) = self.scope.catalog.routine(oid) else { return oid.to_string() };
+        let Some(routine) = self.scope.catalog.routine(oid) else { return oid.to_string() };
 
-        let is_visible = functions::candidates(&own.name).is_empty()
-            && self.scope.routines(&bare_name(own)).iter().any(|found| found.oid == oid);
+        let is_visible = functions::candidates(&routine.name).is_empty()
+            && self.scope.routines(&bare_name(routine)).iter().any(|found| found.oid == oid);
         let path = if is_visible { self.scope.path } else { &[] };
-        CatalogScope { path, ..self.scope }.qualified(&own.schema, &own.name)
+        CatalogScope { path, ..self.scope }.qualified(&routine.schema, &routine.name)
     }
 
     /// Does the same for a call whose arguments have exactly the types of the parameters.
-    pub(super) fn exact_routine_name(self, own: &RoutineDescriptor) -> String {
-        let types = Vec::from_iter(own.declared_oids());
-        let is_visible = is_first(own, self.scope.routines(&bare_name(own)))
-            && !has_reserved_signature(&own.name, &types)
-            && functions::candidates(&own.name).iter().all(|def| {
+    pub(super) fn exact_routine_name(self, routine: &RoutineDescriptor) -> String {
+        let types = Vec::from_iter(routine.declared_oids());
+        let is_visible = is_first(routine, self.scope.routines(&bare_name(routine)))
+            && !has_reserved_signature(&routine.name, &types)
+            && functions::candidates(&routine.name).iter().all(|def| {
                 def.args != types
                     && (!def.variadic || def.args.last() == Some(&DataType::Any.oid()))
             });
-        let name = quote_ident(&own.name);
-        if is_visible { name } else { format!("{}.{name}", shown_schema(&own.schema)) }
+        let name = quote_ident(&routine.name);
+        if is_visible { name } else { format!("{}.{name}", shown_schema(&routine.schema)) }
     }
 
     /// Whether the symbol of a user's operator refers to it, for operands with exactly its types.
-    pub(super) fn finds_operator(self, own: &RoutineDescriptor) -> bool {
-        let types = Vec::from_iter(own.declared_oids());
-        is_first(own, self.scope.operators(&bare_name(own)))
-            && !has_reserved_signature(&own.name, &types)
-            && functions::operators(&own.name).iter().all(|def| def.function.args != types)
+    pub(super) fn finds_operator(self, operator: &RoutineDescriptor) -> bool {
+        let types = Vec::from_iter(operator.declared_oids());
+        is_first(operator, self.scope.operators(&bare_name(operator)))
+            && !has_reserved_signature(&operator.name, &types)
+            && functions::operators(&operator.name).iter().all(|def| def.function.args != types)
     }
 }
 
-fn bare_name(own: &RoutineDescriptor) -> ObjectName {
-    ObjectName { parts: vec![Name::new(&own.name, true, 0)] }
+fn bare_name(routine: &RoutineDescriptor) -> ObjectName {
+    ObjectName { parts: vec![Name::new(&routine.name, true, 0)] }
 }
 
 /// Whether a routine is the first one with its types.
-fn is_first(own: &RoutineDescriptor, all: Vec<&Rc<RoutineDescriptor>>) -> bool {
-    let first = all.into_iter().find(|other| other.declared_oids().eq(own.declared_oids()));
-    first.is_some_and(|other| other.oid == own.oid)
+fn is_first(routine: &RoutineDescriptor, all: Vec<&Rc<RoutineDescriptor>>) -> bool {
+    let first = all.into_iter().find(|other| other.declared_oids().eq(routine.declared_oids()));
+    first.is_some_and(|other| other.oid == routine.oid)
 }
 
 /// Splits a name at its dots. Parts without quotes are converted to lower case.
 pub fn split_name(text: &str) -> Vec<String> {
     let mut parts = Vec::new();
-    let (mut part, mut quoted) = (String::new(), false);
+    let mut part = String::new();
+    let mut quoted = false;
     let mut chars = text.trim().chars().peekable();
     while let Some(c) = chars.next() {
         match c {

@@ -25,10 +25,11 @@ use shardforge_value::types::DataType;
 impl Binder<'_> {
     /// Binds an UPDATE.
     pub(super) fn update(&mut self, update: &Update) -> Result<(BoundRoot, Vec<Field>), SqlError> {
-        let is_constant = |own: &Assignment| {
-            own.subscripts.is_empty()
+        // Find out whether the statement may read the target rows. Row security depends on that.
+        let is_constant = |assignment: &Assignment| {
+            assignment.subscripts.is_empty()
                 && matches!(
-                    own.value.kind,
+                    assignment.value.kind,
                     ExprKind::Literal(_) | ExprKind::Param(_) | ExprKind::Default
                 )
         };
@@ -36,6 +37,8 @@ impl Binder<'_> {
             || !update.returning.is_empty()
             || !update.from.is_empty()
             || !update.assignments.iter().all(is_constant);
+
+        // Resolve the target, and join it with the tables of FROM.
         let table = self.target_table(&update.table, TriggerKind::UPDATE, reads)?;
         let table = self.changed_rows(table, update.only)?;
         self.target.filter =
@@ -43,6 +46,8 @@ impl Binder<'_> {
         self.target.guard = self.protect_change(&table, privilege::UPDATE, reads)?;
         let joined = self.modify_scope(&table, update.alias.as_ref(), &update.from)?;
         let joined = self.current_of(update.current_of.as_ref(), &table, joined)?;
+
+        // Bind SET and WHERE.
         let mut assignments = self.assignments(&table, &update.assignments)?;
         let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
         let source = self.change(&table, joined, update.filter.as_ref(), &mut exprs)?;
@@ -52,13 +57,13 @@ impl Binder<'_> {
             || table.primary().into_iter().flat_map(|key| key.ordinals(&table)).any(|at| {
                 !table.triggers.is_empty()
                     || table.columns[at].is_computed()
-                    || assignments.iter().any(|(own, _)| *own == at)
+                    || assignments.iter().any(|(ordinal, _)| *ordinal == at)
             })
         {
-            for own in self.level().scope.columns.iter_mut().filter(|own| {
-                own.table_oid == table.oid && matches!(own.origin, ColumnOrigin::Scan(_))
+            for column in self.level().scope.columns.iter_mut().filter(|column| {
+                column.table_oid == table.oid && matches!(column.origin, ColumnOrigin::Scan(_))
             }) {
-                own.origin = ColumnOrigin::Row;
+                column.origin = ColumnOrigin::Row;
             }
         }
         self.target.updated =
@@ -176,6 +181,8 @@ impl Binder<'_> {
         }
         let alias = alias.map(|alias| &alias.name);
         let mut scope = self.target_scope(table, alias, 0);
+
+        // Build the scan of the target. Without other tables or a use of `ctid`, no plan is needed here.
         let target = match self.target.instead.clone() {
             Some(view) => self.user_view(&view, None, &mut scope)?,
             None if others.is_empty() && !self.is_addressed(&scope) => {
@@ -196,10 +203,10 @@ impl Binder<'_> {
             self.level().scope.columns = scope
                 .columns
                 .iter()
-                .map(|own| ScopeColumn {
+                .map(|column| ScopeColumn {
                     index: ScopeColumn::NOWHERE,
                     table_oid: 0,
-                    ..own.unnamed()
+                    ..column.unnamed()
                 })
                 .collect();
             let plan = self.join_items(Some(target), others, &|_| None)?;
@@ -215,8 +222,11 @@ impl Binder<'_> {
         scope.set_origin(ColumnOrigin::Scan(Some(first + table.columns.len())));
         scope.columns.append(&mut added.columns);
         self.level().scope = Scope { columns: scope.columns, locked: Vec::new() };
-        let (left, right) = (Box::new(left), Box::new(target));
-        let (kind, on, lateral) = (JoinType::Inner, None, Vec::new());
+        let left = Box::new(left);
+        let right = Box::new(target);
+        let kind = JoinType::Inner;
+        let on = None;
+        let lateral = Vec::new();
         Ok(Some((LogicalPlan::Join { kind, left, right, on, lateral }, first)))
     }
 
@@ -235,8 +245,8 @@ impl Binder<'_> {
             let message = format!("table name \"{name}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_ALIAS, message).at(name.position));
         }
-        let (mut scope, marker) =
-            (self.target_scope(table, Some(name), first), first + table.columns.len());
+        let mut scope = self.target_scope(table, Some(name), first);
+        let marker = first + table.columns.len();
         scope.set_origin(ColumnOrigin::Version(marker + 1));
         let level = self.level();
         for column in scope.columns {
@@ -264,16 +274,22 @@ impl Binder<'_> {
         if items.is_empty() && self.target.checks.is_empty() {
             return Ok((None, Vec::new()));
         }
-        for own in versions {
+
+        // Add the old and new versions of the row to the scope. Their columns follow the first `width`.
+        for version in versions {
             self.add_version(
                 table,
-                own,
-                width + 1 + usize::from(own.is_new) * (table.columns.len() + 2),
+                version,
+                width + 1 + usize::from(version.is_new) * (table.columns.len() + 2),
             )?;
         }
         self.level().returned = Some((self.target.first, width));
-        let (has_values, items) = (!items.is_empty(), self.items(items, Clause::Returning)?);
-        let (mut exprs, mut fields) = (Vec::new(), items.fields);
+
+        // Bind the output values. Their subqueries are detached from the plan.
+        let has_values = !items.is_empty();
+        let items = self.items(items, Clause::Returning)?;
+        let mut exprs = Vec::new();
+        let mut fields = items.fields;
         for (value, field) in items.values.into_iter().zip(&mut fields) {
             let value = self.decided(value)?;
             field.ty = value.ty.clone();
@@ -281,9 +297,10 @@ impl Binder<'_> {
         }
         self.detach(&mut exprs)?;
         assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
-        let (checks, first) = (std::mem::take(&mut self.target.checks), self.target.first);
+        let checks = std::mem::take(&mut self.target.checks);
+        let first = self.target.first;
         let reads_versions =
-            self.level().named.iter().any(|own| own.0 == width) || !versions.is_empty();
+            self.level().named.iter().any(|entry| entry.0 == width) || !versions.is_empty();
         let output = RowOutput {
             versions: reads_versions.then_some(width),
             values: has_values.then_some(exprs),

@@ -31,7 +31,7 @@ impl Typed {
 
 /// Returns the rules that all values have.
 pub(super) fn common_rules(values: &[Typed]) -> TypeRules {
-    TypeRules::common(values.iter().map(|own| own.rules))
+    TypeRules::common(values.iter().map(|value| value.rules))
 }
 
 impl Binder<'_> {
@@ -43,10 +43,10 @@ impl Binder<'_> {
             else {
                 return TypeRules::default();
             };
-            let own = known.descriptor.definition.oid;
+            let defined_oid = known.descriptor.definition.oid;
             match &known.descriptor.shape {
-                TypeShape::Domain(domain) if own == oid => rules = domain.rules,
-                _ => return TypeRules::of_domain(Some(own)), // `oid` is that of its arrays
+                TypeShape::Domain(domain) if defined_oid == oid => rules = domain.rules,
+                _ => return TypeRules::of_domain(Some(defined_oid)), // `oid` is that of its arrays
             }
         }
         rules
@@ -56,13 +56,17 @@ impl Binder<'_> {
     pub(super) fn array_rules(&self, ty: &DataType, rules: TypeRules) -> TypeRules {
         let rules = if let DataType::Array(_) = ty { self.element_rules(rules) } else { rules };
         let known = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
-        TypeRules { domain: known.map(|own| own.descriptor.definition.array_oid), ..rules }
+        TypeRules {
+            domain: known.map(|user_type| user_type.descriptor.definition.array_oid),
+            ..rules
+        }
     }
 
     /// Returns the type and the rules of ARRAY for values with a type and rules. The values of a domain stay elements.
     pub(super) fn array_type(&self, ty: &DataType, rules: TypeRules) -> (DataType, TypeRules) {
-        let own = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
-        let nests = own.is_some_and(|own| Some(own.descriptor.definition.oid) == rules.domain)
+        let domain_type = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
+        let nests = domain_type
+            .is_some_and(|user_type| Some(user_type.descriptor.definition.oid) == rules.domain)
             && matches!(ty, DataType::Array(_))
             && !ty.is_nested();
         if nests {

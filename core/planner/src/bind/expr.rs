@@ -137,6 +137,7 @@ impl Binder<'_> {
             let lookup = match names {
                 [name] => self.levels[depth].scope.by_name(&name.text),
                 [table, name] => self.levels[depth].scope.by_table(None, &table.text, &name.text),
+                // The name can also have a schema, and a database before that.
                 [schema, table, name] => {
                     let schema = self.present_schema(schema, table);
                     self.levels[depth].scope.by_table(schema, &table.text, &name.text)
@@ -159,9 +160,11 @@ impl Binder<'_> {
             };
             match lookup {
                 Lookup::Column(column) => {
-                    let (index, ty) = (column.index, column.type_in_row().clone());
+                    let index = column.index;
+                    let ty = column.type_in_row().clone();
                     let cast = column.cast_from.is_some().then(|| Box::new(column.clone()));
-                    let (number, rules) = ((column.table_oid, column.attnum), column.rules);
+                    let number = (column.table_oid, column.attnum);
+                    let rules = column.rules;
                     self.respell(names, || {
                         self.present_name(column, depth)
                             .filter(|_| 2 < names.len() || self.sees_target())
@@ -170,8 +173,8 @@ impl Binder<'_> {
                     self.note_column(number);
                     self.record_column(names, depth, Some(number.1));
                     let mut value = self.found(depth, index, ty, position);
-                    if let Some(own) = cast {
-                        value = Typed::new(own.value(value.expr), own.ty, position);
+                    if let Some(cast_column) = cast {
+                        value = Typed::new(cast_column.value(value.expr), cast_column.ty, position);
                     }
                     return Ok(value.collated(collation).ruled(rules));
                 }
@@ -181,6 +184,7 @@ impl Binder<'_> {
                     let state = sqlstate::AMBIGUOUS_COLUMN;
                     return Err(SqlError::new(state, message).at(position));
                 }
+                // The table is at this level, so the outer levels are not searched.
                 Lookup::NoColumn => {
                     let system = self.system_column(depth, names, position)?;
                     return system.ok_or_else(|| self.no_column(names, position));
@@ -192,6 +196,8 @@ impl Binder<'_> {
                 }
             }
         }
+
+        // No column has this name. It may be that of a table, which stands for its whole row.
         match self.whole_row(names, position) {
             Some(value) => Ok(value),
             None => Err(self.unknown_column(names, position)),
@@ -244,15 +250,15 @@ impl Binder<'_> {
                     self.names
                         .scope()
                         .and_then(|scope| scope.catalog.relation_by_oid(oid))
-                        .is_some_and(|own| own.name() == table.text)
+                        .is_some_and(|relation| relation.name() == table.text)
                 };
                 let mut columns = self.levels.iter().rev().flat_map(|level| &level.scope.columns);
-                let aliased = columns.find(|own| {
-                    own.origin != ColumnOrigin::Derived
-                        && own.schema.is_none()
-                        && is_it(own.table_oid)
+                let aliased = columns.find(|column| {
+                    column.origin != ColumnOrigin::Derived
+                        && column.schema.is_none()
+                        && is_it(column.table_oid)
                 });
-                let Some(alias) = aliased.and_then(|own| own.table.as_ref()) else {
+                let Some(alias) = aliased.and_then(|column| column.table.as_ref()) else {
                     return SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(position);
                 };
                 let message =
@@ -325,10 +331,14 @@ impl Binder<'_> {
         }
         let at =
             if matches!(operand.kind, ExprKind::Literal(_)) { operand.position } else { position };
+
+        // A parameter without a type takes the type of the cast.
         if from == DataType::Unknown && matches!(value.expr, Expr::Param(_)) {
             let cast = self.try_coerce(value, &to, CastContext::Explicit)?;
             return cast.ok_or_else(|| cannot_cast(&from, &to, position));
         }
+
+        // Try a user-defined cast first. Without a built-in cast, a row may still convert to its parent's row type.
         if let Some(cast) = self.cast_for(&from, &to, CastContext::Explicit) {
             return self.defined_cast(cast, value, &to, CastContext::Explicit);
         }

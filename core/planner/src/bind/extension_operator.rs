@@ -20,7 +20,8 @@ pub(super) fn extension_with(function: &FunctionDef) -> Option<&'static str> {
 
 /// Whether an extension has a function or an operator with the name and the argument types of a routine.
 pub fn repeats_member(routine: &RoutineDescriptor, extension: &str) -> bool {
-    let (name, types) = (routine.name.as_str(), Vec::from_iter(routine.declared_oids()));
+    let name = routine.name.as_str();
+    let types = Vec::from_iter(routine.declared_oids());
     let is_member = |oid: u32| extension_of(oid) == Some(extension);
     let is_same = |def: &FunctionDef| extension_with(def) == Some(extension) && def.args == types;
     if !matches!(routine.form, RoutineForm::Operator(..)) {
@@ -34,7 +35,7 @@ pub fn repeats_member(routine: &RoutineDescriptor, extension: &str) -> bool {
         _ => false,
     };
     is_special && is_member(types[0])
-        || functions::operators(name).iter().any(|own| is_same(own.function))
+        || functions::operators(name).iter().any(|operator| is_same(operator.function))
 }
 
 impl Binder<'_> {
@@ -45,7 +46,7 @@ impl Binder<'_> {
             return op;
         };
         let has_extension =
-            scope.catalog.extensions(scope.database).any(|own| own.schema == schema);
+            scope.catalog.extensions(scope.database).any(|extension| extension.schema == schema);
         if has_extension || self.resolver.is_stored() && schema != "pg_catalog" {
             symbol
         } else {

@@ -25,15 +25,17 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
-        let members =
-            Vec::from_iter(scope.catalog.descendants(table, scope.path).iter().map(|own| own.oid));
+        let members = Vec::from_iter(
+            scope.catalog.descendants(table, scope.path).iter().map(|descendant| descendant.oid),
+        );
         for oid in &members[1..] {
             budget::step();
             if let Some(Relation::Table(child)) = self.names.relation_by_oid(*oid) {
                 self.bind_indexes(&child)?;
                 // A child needs no privilege, but a temporary one must belong to the session.
                 if child.schema.starts_with("pg_temp") {
-                    let (role, operation) = (Some(child.owner), Operation::Own);
+                    let role = Some(child.owner);
+                    let operation = Operation::Own;
                     self.names.require(Requirement { role, object: child.oid, operation });
                 }
             }
@@ -55,7 +57,7 @@ impl Binder<'_> {
             _ => return Ok(()), // no table
         };
         let is_view =
-            self.level().scope.columns.first().is_some_and(|own| own.table_oid != table.oid);
+            self.level().scope.columns.first().is_some_and(|column| column.table_oid != table.oid);
         let Some(family) = self.family(table)?.filter(|_| !is_view) else { return Ok(()) };
         self.level().scope.add_family(&family, alias);
         *table = family;
@@ -78,7 +80,7 @@ impl Binder<'_> {
 impl Scope {
     /// Converts the scope of a table to that of its family.
     pub(super) fn add_family(&mut self, family: &Rc<TableDescriptor>, alias: &str) {
-        self.columns.iter_mut().for_each(|own| own.is_required = false);
+        self.columns.iter_mut().for_each(|column| column.is_required = false);
         self.columns.extend(
             relation_scope(&Relation::Table(Rc::clone(family)), alias, false).columns.pop(),
         );

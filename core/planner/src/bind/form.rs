@@ -50,7 +50,9 @@ pub(super) fn syntax(message: impl Into<String>, position: u32) -> SqlError {
 
 /// Whether a conversion depends on the session or the catalog.
 pub(super) fn is_stable(from: &DataType, to: &DataType) -> bool {
-    let (expr, from, to) = (Box::new(Expr::Column(0)), from.clone(), to.clone());
+    let expr = Box::new(Expr::Column(0));
+    let from = from.clone();
+    let to = to.clone();
     !Expr::Cast { expr, from, to, explicit: true }.is_indexable()
 }
 
@@ -63,7 +65,8 @@ impl Binder<'_> {
         clauses: &FormClauses,
     ) -> Result<Typed, SqlError> {
         use FormKind::*;
-        let (position, args) = (call.name.position(), &call.args);
+        let position = call.name.position();
+        let args = &call.args;
         if !fits(kind, call) {
             return Err(syntax(
                 format!("syntax error in the arguments of {}", call.name),
@@ -116,7 +119,8 @@ impl Binder<'_> {
     /// Applies the domain or the precision in the name of a value's type.
     pub(super) fn with_rules(&mut self, value: Typed, name: Option<&TypeName>) -> Typed {
         let Some(name) = name else { return value };
-        let (expr, rules) = (restricted_row(value.expr, &value.ty), self.type_rules(name));
+        let expr = restricted_row(value.expr, &value.ty);
+        let rules = self.type_rules(name);
         let mut value = Typed { expr: restricted(expr, &value.ty, rules), rules, ..value };
         self.collate_row(&mut value);
         self.collate_domain(&mut value);
@@ -125,7 +129,8 @@ impl Binder<'_> {
 
     /// Casts a value explicitly, but does not truncate a string.
     pub(super) fn fitted(&mut self, value: Typed, to: &DataType) -> Result<Typed, SqlError> {
-        let (from, position) = (value.ty.clone(), value.position);
+        let from = value.ty.clone();
+        let position = value.position;
         let context = if to.is_string() { CastContext::Assignment } else { CastContext::Explicit };
         self.try_coerce(value, to, context)?.ok_or_else(|| cannot_cast(&from, to, position))
     }
@@ -133,8 +138,10 @@ impl Binder<'_> {
     /// Binds a value for a function that takes any type. That function cannot find the name for an OID.
     pub(super) fn any_value(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
         match self.value(expr)? {
-            own if own.ty.names_objects() => cast_to(own, &DataType::Text, CastContext::Explicit),
-            own => Ok(own),
+            value if value.ty.names_objects() => {
+                cast_to(value, &DataType::Text, CastContext::Explicit)
+            }
+            value => Ok(value),
         }
     }
 }

@@ -45,7 +45,8 @@ fn queried(source: [Expr; 3], mode: &str, clauses: &FormClauses, ty: &DataType) 
         matches!(&source[1], Expr::Const(Datum::Text(path), _) if !path.contains(".datetime("));
     let raises = |at: usize| clauses.behaviors[at] == Some(JsonBehavior::Error);
     let fields = vec![("behavior".into(), DataType::Int4), ("value".into(), ty.clone())];
-    let (row, mut args) = (DataType::Row(Arc::new(RowType::new(fields))), Vec::from(source));
+    let row = DataType::Row(Arc::new(RowType::new(fields)));
+    let mut args = Vec::from(source);
     let wrapper = Expr::constant(Datum::Int4(clauses.wrapper.unwrap_or(0)));
     let empty = Expr::constant(Datum::array(row.clone(), Vec::new()));
     args.extend([flag(!raises(1)), word(mode), wrapper, flag(raises(0)), empty]);
@@ -129,7 +130,7 @@ impl Binder<'_> {
         clauses: &FormClauses,
     ) -> Result<Typed, SqlError> {
         if kind == FormKind::JsonScalar {
-            let value = self.any_value(expr).and_then(|own| self.with_json_casts(own))?;
+            let value = self.any_value(expr).and_then(|value| self.with_json_casts(value))?;
             let varies = is_stable(&value.ty, &DataType::Text);
             let call = FormFunction::JsonScalar.call_as(varies, vec![value.expr], &DataType::Json);
             return Ok(Typed::new(call, DataType::Json, 0));
@@ -163,7 +164,7 @@ impl Binder<'_> {
             let values = call
                 .args
                 .iter()
-                .map(|arg| self.any_value(arg).and_then(|own| self.with_json_casts(own)));
+                .map(|arg| self.any_value(arg).and_then(|value| self.with_json_casts(value)));
             let values = values.collect::<Result<Vec<_>, _>>()?;
             (types_of(&values), built(options, values).expr)
         } else {
@@ -178,8 +179,9 @@ impl Binder<'_> {
             let args = options.map(flag).into_iter().chain([rows.expr]).collect();
             (row.types().cloned().collect(), FormFunction::JsonCollect.call(args, &DataType::Json))
         };
-        let own = if types.contains(&DataType::Jsonb) { DataType::Jsonb } else { DataType::Json };
-        let ty = self.returned_type(clauses, own)?;
+        let default_type =
+            if types.contains(&DataType::Jsonb) { DataType::Jsonb } else { DataType::Json };
+        let ty = self.returned_type(clauses, default_type)?;
         self.recoded(Typed::new(expr, DataType::Json, position), &ty)
     }
 
@@ -200,7 +202,8 @@ impl Binder<'_> {
 
     /// Binds a path, and returns its text.
     pub(super) fn json_path(&mut self, path: &ast::Expr) -> Result<Expr, SqlError> {
-        let (path, ty) = (self.expr(path)?, DataType::compound(oid::JSONPATH));
+        let path = self.expr(path)?;
+        let ty = DataType::compound(oid::JSONPATH);
         if path.ty != ty && path.ty != DataType::Unknown && !path.ty.is_string() {
             let message = "JSON path expression must be of type jsonpath, not of type";
             return Err(mismatch(format!("{message} {}", path.ty), &path));
@@ -220,6 +223,8 @@ impl Binder<'_> {
         clauses: &FormClauses,
     ) -> Result<Typed, SqlError> {
         let position = path.position;
+
+        // Choose the mode of the query and its result type.
         let (mode, default) = match (kind, clauses.omits_quotes) {
             (FormKind::JsonExists, _) => ("exists", DataType::Bool),
             (FormKind::JsonValue, _) => ("value", DataType::Text),
@@ -230,6 +235,8 @@ impl Binder<'_> {
         self.check_query(kind, clauses, &returned).map_err(|error| error.at(position))?;
         let ty = if mode == "exists" { DataType::Bool } else { returned.clone() };
         let call = queried([document, self.json_path(path)?, variables], mode, clauses, &ty);
+
+        // The call returns a status and a value. A CASE on the status applies ON EMPTY and ON ERROR.
         let mut branches = Vec::new();
         for (number, behavior) in (0..).zip(&clauses.behaviors) {
             let value = match behavior {
@@ -249,6 +256,8 @@ impl Binder<'_> {
             let body = Box::new(Expr::Case { operand: None, branches, otherwise });
             Expr::Let { values: vec![call], body }
         };
+
+        // JSON_EXISTS yields a boolean, which is converted through JSON unless the type is boolean or integer.
         if ty == returned || returned == DataType::Int4 {
             return self.fitted(Typed::new(expr, ty, position), &returned);
         }
@@ -276,6 +285,8 @@ impl Binder<'_> {
         ty: &DataType,
     ) -> Result<(), SqlError> {
         let wrong = |message: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+
+        // Each kind of query allows only some behaviors for ON EMPTY and ON ERROR.
         for (event, behavior) in ["EMPTY", "ERROR"].into_iter().zip(&clauses.behaviors) {
             let is_valid = match (behavior, kind == FormKind::JsonExists) {
                 (None, _) => true,
@@ -317,8 +328,8 @@ impl Binder<'_> {
 fn collecting(call: &FunctionCall) -> FunctionCall {
     let position = call.name.position();
     let input = |arg: &ast::Expr| {
-        let own = FunctionCall::plain(call.name.clone(), vec![arg.clone()]);
-        FormKind::JsonInput.with(own, FormClauses::default())
+        let input_call = FunctionCall::plain(call.name.clone(), vec![arg.clone()]);
+        FormKind::JsonInput.with(input_call, FormClauses::default())
     };
     let row = ast::Expr { kind: ExprKind::Row(call.args.iter().map(input).collect()), position };
     let parts = ["pg_catalog", "array_agg"].map(|part| Name::new(part, true, position)).into();

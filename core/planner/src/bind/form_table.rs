@@ -35,7 +35,7 @@ impl Binder<'_> {
         }
         self.level().scope = left.clone();
         let rows = |binder: &mut Self| {
-            binder.without_sets("table functions", |own| own.document_rows(table))
+            binder.without_sets("table functions", |binder| binder.document_rows(table))
         };
         let ((plan, mut fields), captures) =
             self.nested(|binder| binder.within(Clause::From, rows))?;
@@ -48,11 +48,17 @@ impl Binder<'_> {
         &mut self,
         table: &DocumentTable,
     ) -> Result<(LogicalPlan, Vec<Field>), SqlError> {
+        // Bind the function that finds the rows.
         let mut call = if table.is_xml { self.xml_rows(table)? } else { self.json_rows(table)? };
         let input =
             self.apply_subqueries(LogicalPlan::one_row(), &mut Vec::from_iter(&mut call.args));
-        let (first, input) = (input.width(), Box::new(input));
-        let (mut exprs, mut fields, mut counted) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let first = input.width();
+        let input = Box::new(input);
+
+        // Compute each column from those rows. A column without a type is FOR ORDINALITY.
+        let mut exprs = Vec::new();
+        let mut fields = Vec::new();
+        let mut counted = BTreeSet::new();
         for (at, column) in table.columns.iter().enumerate() {
             let value = match &column.clauses.returning {
                 Some(_) if table.is_xml => self.xml_column(column, first + at)?,
@@ -92,19 +98,19 @@ impl Binder<'_> {
     }
 
     fn json_column(&mut self, column: &DocumentColumn, first: usize) -> Result<Typed, SqlError> {
-        let (own, position) = (&column.clauses, column.name.position);
-        let (kind, member) = (
-            column_form(column, &self.returned_type(own, DataType::Text)?),
-            implied_path(&column.name),
-        );
+        let clauses = &column.clauses;
+        let position = column.name.position;
+        let kind = column_form(column, &self.returned_type(clauses, DataType::Text)?);
+        let member = implied_path(&column.name);
         let member = ast::Expr { kind: ExprKind::Literal(Literal::String(member)), position };
         let source = [first + 2 * column.level + 1, first].map(Expr::Column);
-        self.json_query(kind, source, column.path.as_ref().unwrap_or(&member), own)
+        self.json_query(kind, source, column.path.as_ref().unwrap_or(&member), clauses)
     }
 
     fn xml_rows(&mut self, table: &DocumentTable) -> Result<SetCall, SqlError> {
         let text = |binder: &mut Self, expr| binder.xml_argument(expr, &DataType::Text, "XMLTABLE");
-        let (mut items, mut names) = (Vec::new(), BTreeSet::new());
+        let mut items = Vec::new();
+        let mut names = BTreeSet::new();
         for item in &table.passing {
             let ExprKind::Named { name, value } = &item.kind else { continue };
             if !names.insert(&name.text) {
@@ -151,13 +157,13 @@ impl Binder<'_> {
 
 /// Returns the form that computes a column of `JSON_TABLE` with a type.
 pub(super) fn column_form(column: &DocumentColumn, ty: &DataType) -> FormKind {
-    let own = &column.clauses;
+    let clauses = &column.clauses;
     match ty {
         _ if column.is_test => FormKind::JsonExists,
         DataType::Json | DataType::Jsonb | DataType::Array(_) | DataType::Row(_) => {
             FormKind::JsonQuery
         }
-        _ if own.format.or(own.omits_quotes).is_some() || own.wrapper.is_some() => {
+        _ if clauses.format.or(clauses.omits_quotes).is_some() || clauses.wrapper.is_some() => {
             FormKind::JsonQuery
         }
         _ => FormKind::JsonValue,

@@ -38,7 +38,9 @@ impl Binder<'_> {
         args: &[ast::Expr],
         clauses: &FormClauses,
     ) -> Result<Typed, SqlError> {
-        let (xml, text, truth) = (&DataType::compound(oid::XML), &DataType::Text, &DataType::Bool);
+        let xml = &DataType::compound(oid::XML);
+        let text = &DataType::Text;
+        let truth = &DataType::Bool;
         // The types are those of the first argument, of the others, and of the result.
         let (what, function, types) = match kind {
             FormKind::IsDocument => ("IS DOCUMENT", FormFunction::IsDocument, [xml, xml, truth]),
@@ -61,9 +63,13 @@ impl Binder<'_> {
         kind: FormKind,
         args: &[ast::Expr],
     ) -> Result<Typed, SqlError> {
-        let (mut bound, mut names, mut varies) = (Vec::new(), BTreeSet::new(), false);
+        let mut bound = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut varies = false;
+
+        // XMLELEMENT has a name, attributes and content. XMLFOREST has only named elements.
         let (function, what, named, content) =
-            match (&args[0].kind, args.get(1).map(|own| &own.kind)) {
+            match (&args[0].kind, args.get(1).map(|argument| &argument.kind)) {
                 (ExprKind::Literal(Literal::String(name)), Some(ExprKind::Row(attributes)))
                     if kind == FormKind::XmlElement =>
                 {
@@ -78,6 +84,8 @@ impl Binder<'_> {
             varies |= is_stable(&value.ty, &DataType::Text);
             Ok::<_, SqlError>(value.expr)
         };
+
+        // Pass a name and a value for each attribute or element, and then the content.
         for item in named {
             let wrong = |message: String| Err(syntax(message, item.position));
             let (name, value) = match &item.kind {

@@ -104,6 +104,7 @@ impl Binder<'_> {
                         .at(*position)
                         .hint("For example, FROM (SELECT ...) [AS] foo."));
                 };
+                // Only a LATERAL subquery can read the items to its left.
                 self.level().scope = if *lateral { left.clone() } else { Scope::default() };
                 let locked = lock(&alias.name.text).map(|lock| locking_all(query, lock));
                 let query = locked.as_ref().unwrap_or(query);
@@ -130,12 +131,12 @@ impl Binder<'_> {
         captures: Vec<(usize, Expr)>,
         lateral: bool,
     ) -> Result<Vec<(usize, Expr)>, SqlError> {
-        let own: Vec<_> =
+        let level_captures: Vec<_> =
             captures.into_iter().filter(|(_, value)| matches!(value, Expr::Column(_))).collect();
-        if !own.is_empty() && !lateral {
+        if !level_captures.is_empty() && !lateral {
             return Err(SqlError::unsupported("reading an earlier FROM item without LATERAL"));
         }
-        Ok(own)
+        Ok(level_captures)
     }
 
     /// Binds a join. Also returns the values that it reads from the items of FROM to its left.
@@ -156,6 +157,8 @@ impl Binder<'_> {
         visible.columns.extend(left_scope.columns.iter().cloned());
         let right_optional = matches!(join.kind, JoinKind::Left | JoinKind::Full);
         let (right, read) = self.join_side(&join.right, lock, &visible, right_optional)?;
+
+        // Separate the values that the right side reads from outside the join from those of the left side.
         let mut lateral = Vec::new();
         for (slot, value) in read {
             match value {
@@ -173,6 +176,8 @@ impl Binder<'_> {
         if !lateral.is_empty() && !matches!(kind, JoinType::Inner | JoinType::Left) {
             return Err(SqlError::unsupported("LATERAL in a RIGHT or FULL JOIN"));
         }
+
+        // USING and NATURAL merge the shared columns. Any other join keeps the columns of both sides.
         let shared = match &join.constraint {
             JoinConstraint::Using(columns) => Some(columns.clone()),
             JoinConstraint::Natural => Some(common_names(&left_scope, &right_scope)),
@@ -197,7 +202,8 @@ impl Binder<'_> {
             0 => None,
             _ => Some(Expr::And(merged.conditions)),
         };
-        let (left, right) = (Box::new(left), Box::new(right));
+        let left = Box::new(left);
+        let right = Box::new(right);
         let plan = LogicalPlan::Join { kind, left, right, on, lateral };
         // A merged column of a FULL join is computed: COALESCE(left, right).
         let computed: Vec<Expr> = merged.computed;
@@ -226,12 +232,14 @@ impl Binder<'_> {
         }
         let (mut plan, captures) =
             self.without_recursion("an outer join", |b| b.bind_from_item(item, lock, visible))?;
-        let (mut scope, width) = (std::mem::take(&mut self.level().scope), plan.width());
-        for own in scope.columns.iter_mut().filter(|own| own.presence == Presence::Always) {
-            let is_marked = own.table.as_ref().is_some_and(|name| self.marked.contains(name));
-            own.presence = if is_marked { Presence::Marked(width) } else { Presence::Optional };
+        let mut scope = std::mem::take(&mut self.level().scope);
+        let width = plan.width();
+        for column in scope.columns.iter_mut().filter(|column| column.presence == Presence::Always)
+        {
+            let is_marked = column.table.as_ref().is_some_and(|name| self.marked.contains(name));
+            column.presence = if is_marked { Presence::Marked(width) } else { Presence::Optional };
         }
-        if scope.columns.iter().any(|own| own.presence == Presence::Marked(width)) {
+        if scope.columns.iter().any(|column| column.presence == Presence::Marked(width)) {
             let exprs = (0..width).map(Expr::Column).chain([Expr::constant(Datum::Bool(true))]);
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: exprs.collect() };
         }
@@ -248,9 +256,11 @@ impl Binder<'_> {
         width: usize,
     ) -> Result<Merged, SqlError> {
         let mut merged = Merged::default();
-        let (mut left_columns, mut right_columns) = (left.columns.clone(), right.columns.clone());
+        let mut left_columns = left.columns.clone();
+        let mut right_columns = right.columns.clone();
         let mut front = Vec::new();
         for name in shared {
+            // Find the column on both sides, and join on their equality.
             let l = find_shared(left, name, "left")?;
             let r = find_shared(right, name, "right")?;
             self.note_column((l.table_oid, l.attnum));
@@ -261,7 +271,7 @@ impl Binder<'_> {
                     .collated(column.collation.clone())
             };
             // Earlier programs have recorded the operator under the base types.
-            let ruled = [&l, &r].map(|own| typed(own).ruled(own.rules));
+            let ruled = [&l, &r].map(|column| typed(column).ruled(column.rules));
             let [one, other] = if self.implies_operator("=", ruled.each_ref(), name.position) {
                 ruled
             } else {
@@ -269,27 +279,32 @@ impl Binder<'_> {
             };
             let test = self.compare("=", CompareOp::Eq, one, other, name.position)?;
             merged.conditions.push(test.expr);
+            // The merged column has the common type. It reads one side where possible, and is computed otherwise.
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
             let prefers_right = kind == JoinType::Inner
                 && l.ty != ty
                 && r.ty == ty
                 && !(ty.is_string() && l.ty.is_string());
             let side = usize::from(kind == JoinType::Right || prefers_right);
-            let own = [&l, &r][side];
+            let side_column = [&l, &r][side];
             let collation = match kind {
                 JoinType::Full => self.merged(&l.collation, &r.collation, 0)?,
-                _ => own.collation.clone(),
+                _ => side_column.collation.clone(),
             };
             let mut computed = |value| {
                 merged.computed.push(value);
                 (width + merged.computed.len() - 1, 0, 0, None)
             };
-            let of_side = |cast_from| (own.index, own.table_oid, own.attnum, cast_from);
+            let of_side = |cast_from| {
+                (side_column.index, side_column.table_oid, side_column.attnum, cast_from)
+            };
             let (index, table_oid, attnum, cast_from) = match exprs[side].clone() {
                 _ if kind == JoinType::Full => computed(Expr::Coalesce(exprs)),
-                _ if needs_no_cast(kind, &own.ty, &ty) => of_side(own.cast_from.clone()),
+                _ if needs_no_cast(kind, &side_column.ty, &ty) => {
+                    of_side(side_column.cast_from.clone())
+                }
                 // Each reference has the cast, so that GROUP BY the column of the side permits it.
-                Expr::Cast { expr, from, .. } if *expr == Expr::Column(own.index) => {
+                Expr::Cast { expr, from, .. } if *expr == Expr::Column(side_column.index) => {
                     of_side(Some(Box::new(from)))
                 }
                 value => computed(value),
@@ -310,6 +325,8 @@ impl Binder<'_> {
             left_columns.iter_mut().filter(|c| c.index == l.index).for_each(|c| c.merged = true);
             right_columns.iter_mut().filter(|c| c.index == r.index).for_each(|c| c.merged = true);
         }
+
+        // The merged columns come first, before those of both sides.
         merged.scope.columns = front.into_iter().chain(left_columns).chain(right_columns).collect();
         merged.scope.locked = left.locked.iter().chain(&right.locked).cloned().collect();
         Ok(merged)
@@ -317,10 +334,11 @@ impl Binder<'_> {
 }
 
 /// Whether a value of one side of USING is also one of the common type.
-fn needs_no_cast(kind: JoinType, own: &DataType, common: &DataType) -> bool {
+fn needs_no_cast(kind: JoinType, side_type: &DataType, common: &DataType) -> bool {
     let is_padded = |ty: &DataType| matches!(ty, DataType::Char(_));
-    own.oid() == common.oid()
-        || own.is_string() && (kind != JoinType::Right || is_padded(own) == is_padded(common))
+    side_type.oid() == common.oid()
+        || side_type.is_string()
+            && (kind != JoinType::Right || is_padded(side_type) == is_padded(common))
 }
 
 /// Applies the aliases of a join to its columns.
@@ -336,10 +354,10 @@ pub(super) fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> 
             .columns
             .iter_mut()
             .take(shared.len())
-            .for_each(|own| own.table = Some(name.text.clone()));
+            .for_each(|column| column.table = Some(name.text.clone()));
     }
     let Some(alias) = &join.alias else { return Ok(()) };
-    scope.columns.retain(|own| !own.merged);
+    scope.columns.retain(|column| !column.merged);
     let mut fields = Vec::from_iter(scope.columns.iter().map(super::select::column_field));
     rename(&mut fields, &alias.columns, &alias.name.text)?;
     let mut columns = derived(&alias.name.text, &fields).columns;
@@ -361,7 +379,8 @@ pub(super) fn join_type(kind: JoinKind) -> JoinType {
 
 /// Returns 0A000 if a join can have result rows without a row of a locked table.
 fn check_locked(kind: JoinType, left: &Scope, right: &Scope) -> Result<(), SqlError> {
-    let (left, right) = (!left.locked.is_empty(), !right.locked.is_empty());
+    let left = !left.locked.is_empty();
+    let right = !right.locked.is_empty();
     let may_be_missing = match kind {
         JoinType::Left => right,
         JoinType::Right => left,

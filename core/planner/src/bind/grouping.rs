@@ -54,11 +54,12 @@ impl Binder<'_> {
             ] => (&items[..], true),
             _ => (group_by, false),
         };
-        let (mut keys, mut sets) = (Vec::new(), vec![Vec::new()]);
+        let mut keys = Vec::new();
+        let mut sets = vec![Vec::new()];
         for expr in group_by {
             // Each set so far is combined with each set of this item.
-            let own = self.grouping_sets(expr, items, &mut keys)?;
-            if SETS_MAX < sets.len() * own.len() {
+            let item_sets = self.grouping_sets(expr, items, &mut keys)?;
+            if SETS_MAX < sets.len() * item_sets.len() {
                 let message = format!("too many grouping sets present (maximum {SETS_MAX})");
                 return Err(too_many(&message, expr.position));
             }
@@ -67,10 +68,14 @@ impl Binder<'_> {
                 right.iter().for_each(|at| add(&mut set, *at));
                 set
             };
-            sets = sets.iter().flat_map(|left| own.iter().map(|o| pair(left, o))).collect();
+            sets = sets.iter().flat_map(|left| item_sets.iter().map(|o| pair(left, o))).collect();
         }
+
+        // GROUP BY DISTINCT removes duplicate sets.
         let mut seen = BTreeSet::new();
         sets.retain(|set| !is_distinct || seen.insert(BTreeSet::from_iter(set.iter().copied())));
+
+        // A single set is an ordinary GROUP BY.
         if sets.len() == 1 {
             sets.clear();
         } else if let Some(call) = &mut self.inlined {
@@ -87,6 +92,8 @@ impl Binder<'_> {
         keys: &mut Vec<ItemKey>,
     ) -> Result<Vec<Vec<usize>>, SqlError> {
         let position = expr.position;
+
+        // A row or a plain expression is one set. The other forms combine the sets of their parts.
         let (kind, parts) = match &expr.kind {
             ExprKind::Row(parts) => {
                 let mut set = Vec::with_capacity(parts.len());
@@ -124,6 +131,7 @@ impl Binder<'_> {
         };
         Ok(match kind {
             GroupingKind::Sets | GroupingKind::Distinct => sets,
+            // `ROLLUP (a, b)` becomes `(a, b), (a), ()`.
             GroupingKind::Rollup => {
                 (0..=sets.len()).rev().map(|count| joined(&|at| at < count)).collect()
             }
@@ -131,6 +139,7 @@ impl Binder<'_> {
                 let message = format!("CUBE is limited to {CUBE_MAX} elements");
                 return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message).at(position));
             }
+            // `CUBE (a, b)` becomes `(a, b), (a), (b), ()`.
             GroupingKind::Cube => {
                 let last = sets.len();
                 let all = (0..1_usize << last).rev();
@@ -146,6 +155,7 @@ impl Binder<'_> {
         items: &mut Items,
         keys: &mut Vec<ItemKey>,
     ) -> Result<usize, SqlError> {
+        // Bind the key, and find the item of the select list that it refers to, if any.
         let (value, item) = if let ExprKind::Literal(_) = &expr.kind
             && let Some(at) = ordinal(expr, items.values.len(), "GROUP BY")?
         {
@@ -157,7 +167,7 @@ impl Binder<'_> {
                 ExprKind::Column(names) if names.len() == 1 => Some(&names[0].text),
                 _ => None,
             };
-            let alias = alias.filter(|name| columns.iter().all(|own| own.name != **name));
+            let alias = alias.filter(|name| columns.iter().all(|column| column.name != **name));
             let is_alias = |at: &usize| alias == Some(&items.fields[*at].name);
             let mut equal = (0..items.values.len()).filter(|at| items.values[*at].expr == key.expr);
             let item = equal.clone().find(is_alias).or_else(|| equal.next());
@@ -167,7 +177,10 @@ impl Binder<'_> {
             self.check_sortable(&items.values[at].ty, "equality", expr.position)?;
         }
         let mut key = self.clause_rule(&value, KeyUse::Equality)?.key(value.expr);
-        let (mut aggregated, mut windowed) = (false, false);
+
+        // A key cannot contain an aggregate or a window function.
+        let mut aggregated = false;
+        let mut windowed = false;
         key.walk(&mut |part| {
             let Expr::Column(at) = part else { return };
             match *at {
@@ -185,6 +198,8 @@ impl Binder<'_> {
             let message = "window functions are not allowed in GROUP BY";
             return Err(SqlError::new(sqlstate::WINDOWING_ERROR, message).at(expr.position));
         }
+
+        // Two items of the select list with equal expressions stay separate keys.
         if let Some(at) = item
             && key == items.values[at].expr
             && keys.iter().any(|(known, other)| *known == key && *other != item)

@@ -60,11 +60,12 @@ impl Binder<'_> {
                 let ty = &mut candidate.args[args.len() - 1];
                 *ty = match &last.ty {
                     DataType::Unknown => ty.clone(),
-                    own => own.without_modifier(),
+                    given_type => given_type.without_modifier(),
                 };
                 candidate.returns =
                     if hook == BindHook::Stacked { stacked_type(ty) } else { ty.clone() };
             }
+            // Cast all `anyelement` arguments to their common type, which is also the result type.
             BindHook::CommonType => {
                 let places = || {
                     (0..candidate.function.args.len())
@@ -98,7 +99,7 @@ impl Binder<'_> {
         args: &mut [Typed],
     ) -> Result<(), SqlError> {
         let Some((ty, arg)) =
-            candidate.args.iter_mut().zip(args).find(|own| *own.0 == DataType::Text)
+            candidate.args.iter_mut().zip(args).find(|pair| *pair.0 == DataType::Text)
         else {
             return Ok(());
         };
@@ -157,10 +158,11 @@ fn enum_values(candidate: &Candidate, args: &[Typed]) -> Result<Vec<Datum>, SqlE
 /// Gives a constant path the spelling that a dump has, so that a restored index serves the same queries.
 fn normalize_path(path: &mut Typed) {
     let zone = Zone::default();
-    let (context, ty) = (EvalContext::new(&zone), DataType::compound(oid::JSONPATH));
+    let context = EvalContext::new(&zone);
+    let ty = DataType::compound(oid::JSONPATH);
     if let Expr::Const(value, from) = &path.expr
         && let Ok(text) = cast(value, from, &ty, true, &context)
-            .and_then(|own| cast(&own, &ty, &DataType::Text, true, &context))
+            .and_then(|parsed_path| cast(&parsed_path, &ty, &DataType::Text, true, &context))
     {
         (path.expr, path.ty) = (Expr::Const(text, DataType::Text), DataType::Text);
     }

@@ -27,6 +27,8 @@ impl Binder<'_> {
         let name = call.name.name().text.as_str();
         let keys = Vec::from_iter(call.within_group.iter().map(|item| item.expr.clone()));
         self.check_hypothetical(call, &keys, position)?;
+
+        // Count the rows that sort before the hypothetical row. `cume_dist` also counts its peers.
         let node = |kind| Expr { kind, position };
         let branches = call
             .within_group
@@ -54,6 +56,9 @@ impl Binder<'_> {
             },
             position,
         )?;
+
+        // `cume_dist` is `(before + 1) / (all + 1)`, and `percent_rank` is `before / greatest(all, 1)`.
+        // The ranks are `before + 1`.
         let one = Typed::new(
             shardforge_value::expr::Expr::constant(Datum::Int8(1)),
             DataType::Int8,
@@ -88,14 +93,19 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<(), SqlError> {
         let all = self.within_call(true, false, |binder| {
-            call.args.iter().chain(keys).map(|own| binder.expr(own)).collect::<Result<Vec<_>, _>>()
+            call.args
+                .iter()
+                .chain(keys)
+                .map(|expr| binder.expr(expr))
+                .collect::<Result<Vec<_>, _>>()
         })?;
         if call.args.len() != keys.len() {
             return Err(no_function(&call.name.to_string(), &types_of(&all), position));
         }
         for (value, key) in all.iter().zip(&all[keys.len()..]) {
-            let varies =
-                |own: &Typed| own.expr.is_volatile() || super::apply::has_subquery(&own.expr);
+            let varies = |argument: &Typed| {
+                argument.expr.is_volatile() || super::apply::has_subquery(&argument.expr)
+            };
             if varies(value) || varies(key) {
                 return Err(SqlError::unsupported("this argument of a hypothetical-set aggregate")
                     .at(value.position));
@@ -115,8 +125,9 @@ fn decisions(key: &OrderItem, value: &Expr) -> [CaseBranch; 4] {
         left: Box::new(key.expr.clone()),
         right: Box::new(value.clone()),
     };
-    let is_null =
-        |own: &Expr, negated| node(ExprKind::IsNull { operand: Box::new(own.clone()), negated });
+    let is_null = |operand: &Expr, negated| {
+        node(ExprKind::IsNull { operand: Box::new(operand.clone()), negated })
+    };
     let only_null =
         |one: &Expr, other: &Expr| ExprKind::And(vec![is_null(one, false), is_null(other, true)]);
     let nulls_first = key.nulls_first.unwrap_or(key.descending);

@@ -56,10 +56,10 @@ impl InlinedCall {
     /// Returns the value of `$number`.
     pub(super) fn argument(&self, number: u32, position: u32) -> Option<Typed> {
         let at = number as usize - 1;
-        let own = self.routine.inputs().nth(at)?;
+        let parameter = self.routine.inputs().nth(at)?;
         Some(
-            Typed::new(self.args.get(at)?.clone(), own.ty.clone(), position)
-                .ruled(TypeRules::of_domain(own.domain)),
+            Typed::new(self.args.get(at)?.clone(), parameter.ty.clone(), position)
+                .ruled(TypeRules::of_domain(parameter.domain)),
         )
     }
 
@@ -69,8 +69,8 @@ impl InlinedCall {
             self.routine
                 .parameters
                 .iter()
-                .filter(|own| own.mode.is_input())
-                .position(|own| own.name == name.text)
+                .filter(|parameter| parameter.mode.is_input())
+                .position(|parameter| parameter.name == name.text)
         };
         let qualified = names.get(1).filter(|_| names[0].text == self.routine.name).and_then(find);
         Some((
@@ -91,15 +91,17 @@ fn is_simple(routine: &RoutineDescriptor) -> bool {
         && routine.domain.is_none()
         && !routine.returns.has_field_rules()
         && options.body.len() <= BODY_BYTES_MAX
-        && routine
-            .parameters
-            .iter()
-            .all(|own| own.domain.is_none() && !own.ty.is_transient() && !own.ty.is_of_relation())
+        && routine.parameters.iter().all(|parameter| {
+            parameter.domain.is_none()
+                && !parameter.ty.is_transient()
+                && !parameter.ty.is_of_relation()
+        })
 }
 
 /// Whether arguments have the same values wherever the statement computes them.
 fn are_constant(args: &[Expr]) -> bool {
-    let (mut nodes, mut varies) = (0, false);
+    let mut nodes = 0;
+    let mut varies = false;
     args.iter().for_each(|arg| {
         arg.walk(&mut |part| {
             nodes += 1;
@@ -124,6 +126,8 @@ impl Binder<'_> {
             && self.views.within.is_none()
             && self.inlined.is_none()
             && !self.resolver.is_stored();
+
+        // The call must be that of a simple routine with constant arguments, whose body is one query.
         let ([Expr::Call { function, args, .. }], true) = (&call.args[..], is_allowed) else {
             return Ok(None);
         };
@@ -133,8 +137,10 @@ impl Binder<'_> {
             return Ok(None);
         };
         let Some(routine) =
-            self.names.scope().and_then(|scope| scope.catalog.routine(*oid)).filter(|own| {
-                is_simple(own) && are_constant(args) && args.len() == own.signature().count()
+            self.names.scope().and_then(|scope| scope.catalog.routine(*oid)).filter(|routine| {
+                is_simple(routine)
+                    && are_constant(args)
+                    && args.len() == routine.signature().count()
             })
         else {
             return Ok(None);
@@ -144,8 +150,11 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
-        let (levels, ctes, changes) =
-            (take(&mut self.levels), take(&mut self.visible_ctes), self.changes.len());
+
+        // Bind the body without the levels and WITH queries of the calling statement.
+        let levels = take(&mut self.levels);
+        let ctes = take(&mut self.visible_ctes);
+        let changes = self.changes.len();
         self.inlined = Some(InlinedCall::new(routine, args.to_vec()));
         let bound = self.nested(|binder| binder.query(&query, None));
         (self.levels, self.visible_ctes) = (levels, ctes);
@@ -159,8 +168,10 @@ impl Binder<'_> {
             object: *oid,
             operation: Operation::Whole(privilege::EXECUTE),
         });
-        let fits = |(own, wanted): (&Field, &Field)| {
-            own.ty == wanted.ty || own.ty.without_modifier() == wanted.ty
+
+        // Use the plan only if it has the columns of the call, no locking clause and no grouping sets.
+        let fits = |(field, wanted): (&Field, &Field)| {
+            field.ty == wanted.ty || field.ty.without_modifier() == wanted.ty
         };
         Ok((query.locking.is_empty()
             && !has_sets

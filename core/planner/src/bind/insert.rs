@@ -23,12 +23,15 @@ use shardforge_value::types::DataType;
 impl Binder<'_> {
     /// Binds an INSERT.
     pub(super) fn insert(&mut self, insert: &Insert) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        // Resolve the target. A conflict target and RETURNING also read its rows.
         let names_key =
             insert.conflict.as_ref().is_some_and(|clause| clause.target != ConflictTarget::Any);
         let reads = names_key || !insert.returning.is_empty();
         let table = self.target_table(&insert.table, TriggerKind::INSERT, reads)?;
         let targets = target_columns(&table, self, insert)?;
         self.protect_change(&table, privilege::INSERT, reads)?;
+
+        // Bind the source, which yields a value for every column of the table.
         let source = match &insert.source {
             InsertSource::Defaults => {
                 let row = self.defaults_row(&table)?;
@@ -47,6 +50,8 @@ impl Binder<'_> {
                 _ => self.insert_query(&table, &targets, insert, query)?,
             },
         };
+
+        // Bind ON CONFLICT and RETURNING.
         let alias = insert.alias.as_ref();
         let conflict = match &insert.conflict {
             Some(clause) => Some(self.on_conflict(&table, alias, clause)?),
@@ -76,10 +81,12 @@ impl Binder<'_> {
                 let position = row.first().map_or(0, |value| value.position);
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
             }
+            // Match the values of the row with the target columns.
             let row = self.with_fields(row)?;
             let position = row.get(targets.len()).map_or(0, |value| value.position);
             check_count(targets.len(), row.len(), insert, position)?;
             let ordinals = self.ordinals(table, &targets[..row.len()])?;
+            // Start from the defaults, and replace those of the columns that have a value.
             let mut whole = defaults.clone();
             for (at, (value, ordinal)) in row.iter().zip(ordinals.iter()).enumerate() {
                 self.require_column(table, *ordinal, Some(targets[at]), privilege::INSERT);
@@ -119,13 +126,17 @@ impl Binder<'_> {
         insert: &Insert,
         query: &ast::Query,
     ) -> Result<LogicalPlan, SqlError> {
+        // Bind the query with the types of the target columns as hints.
         let mut types: Vec<DataType> = targets
             .iter()
             .map(|at| {
                 self.target
                     .views
                     .first()
-                    .map_or_else(|| &table.columns[*at].ty, |own| &own.view.columns[*at].ty)
+                    .map_or_else(
+                        || &table.columns[*at].ty,
+                        |target_view| &target_view.view.columns[*at].ty,
+                    )
                     .clone()
             })
             .collect();
@@ -135,14 +146,17 @@ impl Binder<'_> {
             }
         }
         if types.contains(&DataType::Interval) {
-            let own = targets.iter().map(|at| self.target.ordinal(*at, "insert into").ok());
-            self.target.inserted =
-                own.map(|at| at.map(|at| table.columns[at].rules).unwrap_or_default()).collect();
+            let ordinals = targets.iter().map(|at| self.target.ordinal(*at, "insert into").ok());
+            self.target.inserted = ordinals
+                .map(|at| at.map(|at| table.columns[at].rules).unwrap_or_default())
+                .collect();
         }
         let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
         self.target.inserted.clear();
         check_count(targets.len(), bound.fields.len(), insert, 0)?;
         let ordinals = self.ordinals(table, &targets[..bound.fields.len()])?;
+
+        // Project its output to whole rows of the table. The other columns get their defaults.
         let mut exprs = self.defaults_row(table)?;
         for (index, (field, ordinal)) in bound.fields.iter().zip(ordinals.iter()).enumerate() {
             let column = &table.columns[*ordinal];
@@ -175,8 +189,10 @@ impl Binder<'_> {
             .collect::<Result<Vec<_>, _>>()?;
         // One column of the view may be repeated, with subscripts or fields.
         let mut seen = BTreeMap::new();
-        let Some((&at, _)) =
-            all.iter().zip(targets).find(|(at, own)| *seen.entry(**at).or_insert(**own) != **own)
+        let Some((&at, _)) = all
+            .iter()
+            .zip(targets)
+            .find(|(at, target)| *seen.entry(**at).or_insert(**target) != **target)
         else {
             return Ok(all.into());
         };
@@ -187,17 +203,21 @@ impl Binder<'_> {
     /// Returns the default values of all columns.
     pub(super) fn defaults_row(&mut self, table: &TableDescriptor) -> Result<Vec<Expr>, SqlError> {
         // The default of the outermost view applies.
-        let mut defaults =
-            Vec::from_iter(table.columns.iter().map(|own| own.default.as_ref().map(Cow::Borrowed)));
-        for own in self.target.views.iter().rev() {
-            for (at, value) in own.values.iter().enumerate() {
+        let mut defaults = Vec::from_iter(
+            table.columns.iter().map(|column| column.default.as_ref().map(Cow::Borrowed)),
+        );
+        for target_view in self.target.views.iter().rev() {
+            for (at, value) in target_view.values.iter().enumerate() {
                 if let Expr::Column(ordinal) = *value
-                    && let Some(text) = self.view_default(&own.view, at, &table.columns[ordinal])
+                    && let Some(text) =
+                        self.view_default(&target_view.view, at, &table.columns[ordinal])
                 {
                     takes_value(&table.columns[ordinal], None)?;
                     defaults[ordinal] = Some(Cow::Owned(text));
-                } else if own.below[at].is_none() && own.view.settings.defaults.contains_key(&at) {
-                    return Err(own.not_updatable(at, "insert into"));
+                } else if target_view.below[at].is_none()
+                    && target_view.view.settings.defaults.contains_key(&at)
+                {
+                    return Err(target_view.not_updatable(at, "insert into"));
                 }
             }
         }
@@ -243,17 +263,20 @@ pub(super) fn target_columns(
     binder: &Binder<'_>,
     insert: &Insert,
 ) -> Result<Vec<usize>, SqlError> {
-    let (names, part) = (&insert.columns, &binder.target);
+    let names = &insert.columns;
+    let part = &binder.target;
     if names.is_empty() {
-        return Ok(
-            (0..part.views.first().map_or(table.columns.len(), |own| own.values.len())).collect()
-        );
+        return Ok((0..part
+            .views
+            .first()
+            .map_or(table.columns.len(), |target_view| target_view.values.len()))
+            .collect());
     }
     let mut targets: Vec<usize> = Vec::with_capacity(names.len());
     for name in names {
         let ordinal = part.position(table, name)?;
         binder.respell_assigned(name, ordinal);
-        let first = targets.iter().position(|own| *own == ordinal);
+        let first = targets.iter().position(|target| *target == ordinal);
         if first.is_some_and(|at| part_at(insert, at).and(part_at(insert, targets.len())).is_none())
         {
             let message = format!("column \"{name}\" specified more than once");
@@ -269,7 +292,7 @@ fn part_at(insert: &Insert, at: usize) -> Option<(&Name, &[ast::ColumnPart])> {
     insert
         .columns
         .get(at)
-        .zip(insert.parts.get(at).map(Vec::as_slice).filter(|own| !own.is_empty()))
+        .zip(insert.parts.get(at).map(Vec::as_slice).filter(|parts| !parts.is_empty()))
 }
 
 fn check_count(

@@ -29,7 +29,8 @@ impl Binder<'_> {
             return Ok(self.left_join(left, right, condition, lateral));
         }
         let join = |right, on, lateral| {
-            let (left, right) = (Box::new(left), Box::new(right));
+            let left = Box::new(left);
+            let right = Box::new(right);
             LogicalPlan::Join { kind, left, right, on, lateral }
         };
         let Some(condition) = on.as_mut().filter(|on| has_subquery(on)) else {
@@ -51,14 +52,17 @@ impl Binder<'_> {
         mut on: Expr,
         mut lateral: Vec<(usize, Expr)>,
     ) -> LogicalPlan {
-        let (left_width, width) = (left.width(), left.width() + right.width());
+        let left_width = left.width();
+        let width = left.width() + right.width();
         let pairs = LogicalPlan::Values { rows: Vec::new(), width };
         let mut all = match apply(pairs, &mut self.level().subqueries, &mut conjuncts(&mut on)) {
             LogicalPlan::Apply { subqueries, .. } => subqueries,
             _ => Vec::new(), // another operator computes them
         };
         let are_left = of_left_row(&mut all, left_width, width);
-        let (mut of_left, mut of_right, mut ranks) = (Vec::new(), Vec::new(), Vec::new());
+        let mut of_left = Vec::new();
+        let mut of_right = Vec::new();
+        let mut ranks = Vec::new();
         for (subquery, is_left) in all.into_iter().zip(&are_left) {
             let side = if *is_left { &mut of_left } else { &mut of_right };
             ranks.push(side.len());
@@ -80,11 +84,12 @@ impl Binder<'_> {
         let place = |at: usize| match at.checked_sub(width) {
             None if at < left_width => at,
             None => at + added,
-            Some(own) if are_left[own] => left_width + ranks[own],
-            Some(own) => width + added + ranks[own],
+            Some(subquery) if are_left[subquery] => left_width + ranks[subquery],
+            Some(subquery) => width + added + ranks[subquery],
         };
         moved(&mut on, &place);
-        let (left, right) = (with_subqueries(left, of_left), with_subqueries(right, of_right));
+        let left = with_subqueries(left, of_left);
+        let right = with_subqueries(right, of_right);
         let join = LogicalPlan::Join { kind: JoinType::Left, left, right, on: Some(on), lateral };
         let exprs = (0..width).map(|at| Expr::Column(place(at))).collect();
         LogicalPlan::Project { input: Box::new(join), exprs }
@@ -126,15 +131,16 @@ impl Binder<'_> {
 
 /// Returns for each subquery whether it can run once for each left row. A pair of rows has `width` columns.
 fn of_left_row(all: &mut [Subquery<LogicalPlan>], left_width: usize, width: usize) -> Vec<bool> {
-    let columns =
-        |own: &mut Subquery<_>| Vec::from_iter(own.operands().flat_map(|it| it.columns()));
+    let columns = |subquery: &mut Subquery<_>| {
+        Vec::from_iter(subquery.operands().flat_map(|operand| operand.columns()))
+    };
     // The operand of a comparison can be another subquery.
     let are_separate = all.iter_mut().flat_map(columns).all(|at| at < width);
-    let is_left = |own: &mut Subquery<LogicalPlan>| {
+    let is_left = |subquery: &mut Subquery<LogicalPlan>| {
         are_separate
-            && !own.is_deferred
-            && columns(own).into_iter().max().is_some_and(|last| last < left_width)
-            && !own.plan.has_expr(Expr::is_volatile)
+            && !subquery.is_deferred
+            && columns(subquery).into_iter().max().is_some_and(|last| last < left_width)
+            && !subquery.plan.has_expr(Expr::is_volatile)
     };
     all.iter_mut().map(is_left).collect()
 }

@@ -38,11 +38,11 @@ impl Binder<'_> {
         budget::step();
         match ty {
             DataType::Array(element) => self.has_json_cast(element),
-            DataType::Row(row) => row.types().any(|own| self.has_json_cast(own)),
+            DataType::Row(row) => row.types().any(|field_type| self.has_json_cast(field_type)),
             _ => ty
                 .user_oid()
                 .and_then(|_| self.cast_for(ty, &DataType::Json, CastContext::Explicit))
-                .is_some_and(|own| matches!(own.0.form, RoutineForm::Cast(Some(_), _))),
+                .is_some_and(|cast| matches!(cast.0.form, RoutineForm::Cast(Some(_), _))),
         }
     }
 
@@ -55,8 +55,10 @@ impl Binder<'_> {
         if !self.has_operators() || !self.has_json_cast(&value.ty) {
             return Ok(value);
         }
-        let (values, position) =
-            (vec![std::mem::replace(&mut value.expr, Expr::Local(0))], value.position);
+
+        // Evaluate the value once, as a local.
+        let values = vec![std::mem::replace(&mut value.expr, Expr::Local(0))];
+        let position = value.position;
         let cast = match &value.ty {
             DataType::Array(element) => {
                 let what =
@@ -65,16 +67,17 @@ impl Binder<'_> {
                     .hint("Apply json_agg to its elements.")
                     .at(position));
             }
+            // Build a new row from the converted fields.
             DataType::Row(row) => {
-                let all = parts(&value).into_iter().map(|own| self.with_json_casts(own));
+                let all = parts(&value).into_iter().map(|field| self.with_json_casts(field));
                 let all = all.collect::<Result<Vec<_>, _>>()?;
                 let fields = row
                     .fields
                     .iter()
                     .zip(&all)
-                    .map(|((name, _), own)| (name.clone(), own.ty.clone()));
+                    .map(|((name, _), field)| (name.clone(), field.ty.clone()));
                 let ty = Arc::new(RowType::new(fields.collect()));
-                let items = all.into_iter().map(|own| own.expr).collect();
+                let items = all.into_iter().map(|field| field.expr).collect();
                 Typed::new(
                     Expr::Row { ty: Arc::clone(&ty), items, is_whole: true },
                     DataType::Row(ty),

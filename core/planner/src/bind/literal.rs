@@ -24,7 +24,8 @@ impl Binder<'_> {
         let zone = Zone::utc();
         let context = EvalContext { style, ..EvalContext::new(&zone) };
         let Err(error) = cast(text, from, to, *explicit, &context) else { return Ok(()) };
-        let (expr, from) = (expr.clone(), DataType::Text);
+        let expr = expr.clone();
+        let from = DataType::Text;
         // The order of the bounds of a range can depend on the time and on its zone.
         let is_certain = Expr::Cast { expr, from, to: to.clone(), explicit: true }.is_lasting()
             || error.state.as_str().starts_with("22") && error.state != sqlstate::DATA_EXCEPTION;
@@ -45,7 +46,7 @@ impl Binder<'_> {
         let precision = rules.precision.or_else(|| self.names.scope()?.catalog.precision_of(rules));
         let read = |format| {
             precision
-                .and_then(|own| own.read(ty, text, format))
+                .and_then(|precision| precision.read(ty, text, format))
                 .transpose()
                 .map_err(|error| error.at(value.position))
         };
@@ -58,7 +59,7 @@ impl Binder<'_> {
             return Err(SqlError::unsupported(what).at(value.position));
         }
         Ok(interval
-            .map(|own| Typed::new(Expr::constant(own), ty.clone(), value.position))
+            .map(|datum| Typed::new(Expr::constant(datum), ty.clone(), value.position))
             .unwrap_or(value))
     }
 

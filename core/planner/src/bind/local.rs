@@ -52,7 +52,8 @@ impl Locals {
 }
 
 fn is_large(expr: &Expr) -> bool {
-    let (mut open, mut nodes) = (vec![expr], 1);
+    let mut open = vec![expr];
+    let mut nodes = 1;
     while nodes <= COPIED_NODES_MAX
         && let Some(part) = open.pop()
     {

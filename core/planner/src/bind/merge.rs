@@ -31,7 +31,7 @@ impl Binder<'_> {
         let table = self.changed_rows(Rc::clone(&named), merge.only)?;
         let mut left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
         // The column at this position is null for a row without a source.
-        let marker = merge.clauses.iter().any(|own| !own.has_source).then(|| left.width());
+        let marker = merge.clauses.iter().any(|clause| !clause.has_source).then(|| left.width());
         if let Some(width) = marker {
             let exprs = (0..width).map(Expr::Column).chain([Expr::constant(Datum::Bool(true))]);
             left = LogicalPlan::Project { input: Box::new(left), exprs: exprs.collect() };
@@ -39,10 +39,13 @@ impl Binder<'_> {
                 .scope
                 .columns
                 .iter_mut()
-                .filter(|own| own.presence == Presence::Always)
-                .for_each(|own| own.presence = Presence::Marked(width));
+                .filter(|column| column.presence == Presence::Always)
+                .for_each(|column| column.presence = Presence::Marked(width));
         }
-        let (first, source) = (left.width(), self.level().scope.clone());
+
+        // Join the source with the target, whose columns follow those of the source.
+        let first = left.width();
+        let source = self.level().scope.clone();
         let mut target = self.target_scope(&table, merge.alias.as_ref(), first);
         check_duplicates(&target, &source, &merge.source)?;
         self.target.first = first;
@@ -55,7 +58,7 @@ impl Binder<'_> {
         let right = Box::new(LogicalPlan::Scan {
             source: ScanSource::Table(Rc::clone(&table)),
             row_ids: true,
-            alias: merge.alias.as_ref().map(|own| own.text.as_str().into()),
+            alias: merge.alias.as_ref().map(|alias| alias.text.as_str().into()),
         });
         let right = Box::new(filtered(
             filtered(*right, super::target::only(&table, merge.only)),
@@ -68,6 +71,8 @@ impl Binder<'_> {
             on,
             lateral: Vec::new(),
         };
+
+        // Bind each WHEN clause. Its scope has only the sides that have a row in its case.
         let mut actions = Vec::new();
         for clause in &merge.clauses {
             self.level().scope = match (clause.has_source, clause.has_target) {
@@ -83,6 +88,8 @@ impl Binder<'_> {
             }
             actions.push(action);
         }
+
+        // Add the subqueries of the actions to the plan.
         let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
             for MergeAction { condition, values, .. } in &mut actions {
                 let exprs = condition.iter_mut().chain(values.iter_mut().map(|(_, value)| value));

@@ -45,14 +45,14 @@ impl Binder<'_> {
 
     fn nearest_columns(&self, table: Option<&str>, name: &str) -> Vec<String> {
         let columns = self.levels.iter().rev().flat_map(|level| &level.scope.columns);
-        let near = Vec::from_iter(columns.filter_map(|own| {
-            let alias = own.table.as_deref().filter(|it| !it.is_empty())?;
-            let count = edits(&own.name, name).filter(|count| *count <= name.len() / 2)?
+        let near = Vec::from_iter(columns.filter_map(|column| {
+            let alias = column.table.as_deref().filter(|alias| !alias.is_empty())?;
+            let count = edits(&column.name, name).filter(|count| *count <= name.len() / 2)?
                 + table.map_or(Some(0), |table| edits(alias, table))?;
-            (1..=EDITS_MAX).contains(&count).then_some((count, alias, &own.name))
+            (1..=EDITS_MAX).contains(&count).then_some((count, alias, &column.name))
         }));
-        let least = near.iter().map(|own| own.0).min();
-        let nearest = near.iter().filter(|own| Some(own.0) == least).take(3);
+        let least = near.iter().map(|candidate| candidate.0).min();
+        let nearest = near.iter().filter(|candidate| Some(candidate.0) == least).take(3);
         nearest.map(|(_, table, name)| format!("the column \"{table}.{name}\"")).collect()
     }
 }

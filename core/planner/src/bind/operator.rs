@@ -88,10 +88,13 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        // A user-defined operator is tried first.
         if let Some(value) = self.defined_operator(op, &[&left, &right], position)? {
             return Ok(value);
         }
         let op = if 2 < op.len() { self.without_extension_schema(op) } else { op };
+
+        // Comparisons and pattern matches have their own kinds of expression.
         if let Some(compare) = comparison(op)
             && !left.ty.is_geometric()
             && !right.ty.is_geometric()
@@ -117,6 +120,8 @@ impl Binder<'_> {
             };
             return Ok(boolean(self.collated_pattern(expr, &collation)?, position));
         }
+
+        // Choose among the built-in overloads. If none fits, try the implicit casts that users have defined.
         let types = [left.ty.clone(), right.ty.clone()];
 
         match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
@@ -125,7 +130,8 @@ impl Binder<'_> {
                 self.call_candidate(&candidate, vec![left, right], position)
             }
             Choice::Nothing if let Some(to) = self.cast_operands(op, &types) => {
-                let (left, right) = (self.coerce(left, &to[0])?, self.coerce(right, &to[1])?);
+                let left = self.coerce(left, &to[0])?;
+                let right = self.coerce(right, &to[1])?;
                 self.binary_typed(op, left, right, position)
             }
             choice => Err(no_operator(op, &types, position, &choice)),
@@ -136,9 +142,9 @@ impl Binder<'_> {
     #[cold]
     pub(super) fn cast_operands(&self, op: &str, types: &[DataType]) -> Option<Vec<DataType>> {
         let scope = self.names.scope()?;
-        let targets = scope.catalog.operators(scope.database).filter_map(|own| {
-            let RoutineForm::Cast(_, CastContext::Implicit) = own.form else { return None };
-            own.signature().nth(1)
+        let targets = scope.catalog.operators(scope.database).filter_map(|routine| {
+            let RoutineForm::Cast(_, CastContext::Implicit) = routine.form else { return None };
+            routine.signature().nth(1)
         });
         let mut found = Vec::new();
         for (to, at) in targets.flat_map(|to| (0..types.len()).map(move |at| (to, at))) {
@@ -186,7 +192,8 @@ impl Binder<'_> {
         if let Some(value) = self.defined_operator(op, &[&operand], position)? {
             return Ok(value);
         }
-        let (op, types) = (self.without_extension_schema(op), [operand.ty.clone()]);
+        let op = self.without_extension_schema(op);
+        let types = [operand.ty.clone()];
         match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
             Choice::One(candidate) => {
                 self.trace_operator((position, None), op, candidate.function.oid);
@@ -233,17 +240,20 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<(Typed, Typed), SqlError> {
+        // Rows with the same number of fields need no cast.
         if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
             && one.fields.len() == other.fields.len()
         {
             return Ok((left, right));
         }
+
+        // An untyped operand takes the row type of the other, if that type has a name or the operand is NULL.
         if let (ty @ DataType::Row(row), DataType::Unknown)
         | (DataType::Unknown, ty @ DataType::Row(row)) = (&left.ty, &right.ty)
             && (row.oid != 0
-                || [&left, &right]
-                    .iter()
-                    .any(|own| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown))))
+                || [&left, &right].iter().any(|operand| {
+                    matches!(operand.expr, Expr::Const(Datum::Null, DataType::Unknown))
+                }))
         {
             let ty = ty.clone();
             return Ok((self.coerce(left, &ty)?, self.coerce(right, &ty)?));
@@ -255,7 +265,7 @@ impl Binder<'_> {
         {
             return Ok((left, self.coerce(right, &DataType::Oid)?));
         }
-        let is_citext = |own: &Typed| own.ty.oid() == oid::CITEXT;
+        let is_citext = |operand: &Typed| operand.ty.oid() == oid::CITEXT;
         if self.prefers_text(&left, &right)
             || self.prefers_text(&right, &left)
             || (is_citext(&left) || is_citext(&right)) && names_catalog(op)
@@ -278,7 +288,8 @@ impl Binder<'_> {
                 Ok((left, right))
             }
             None if let Some(to) = self.cast_operands(op, &[left.ty.clone(), right.ty.clone()]) => {
-                let (left, right) = (self.coerce(left, &to[0])?, self.coerce(right, &to[1])?);
+                let left = self.coerce(left, &to[0])?;
+                let right = self.coerce(right, &to[1])?;
                 self.comparable(op, left, right, position)
             }
             None => Err(no_operator(op, &[left.ty, right.ty], position, &Choice::Nothing)),
@@ -290,9 +301,13 @@ impl Binder<'_> {
     fn prefers_text(&self, value: &Typed, literal: &Typed) -> bool {
         // A definition that is older than the cast has read the literal as a label.
         let is_label = || {
-            let mut all =
-                self.resolver.resolved().into_iter().flat_map(|own| own.literals.values());
-            self.resolver.is_stored() && all.any(|own| own.positions.contains(&literal.position))
+            let mut all = self
+                .resolver
+                .resolved()
+                .into_iter()
+                .flat_map(|resolved| resolved.literals.values());
+            self.resolver.is_stored()
+                && all.any(|stored_literal| stored_literal.positions.contains(&literal.position))
         };
         matches!((&value.ty, &literal.ty), (DataType::Enum(_), DataType::Unknown))
             && self.cast_for(&value.ty, &DataType::Text, CastContext::Implicit).is_some()
@@ -340,9 +355,11 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
             _ => left.without_modifier(),
         });
     }
-    if [left, right].iter().any(|own| matches!(own, DataType::Int2Vector | DataType::OidVector)) {
+    if [left, right].iter().any(|ty| matches!(ty, DataType::Int2Vector | DataType::OidVector)) {
         return None; // its lower bound differs from that of an array
     }
+
+    // Mixed numbers are compared as integers, as `float8` if one is a float, and otherwise as `numeric`.
     if is_integer(left) && is_integer(right) {
         return Some(if *left == DataType::Int8 || *right == DataType::Int8 {
             DataType::Int8
@@ -374,6 +391,8 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
     {
         return Some(Oid);
     }
+
+    // Within one category, use the type to which the other has an implicit cast.
     for (from, to) in [(left, right), (right, left)] {
         if left.category() == right.category() && can_cast(from, to, CastContext::Implicit) {
             return Some(to.without_modifier());

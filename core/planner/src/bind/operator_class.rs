@@ -15,14 +15,14 @@ pub fn named_class(
     name: &ObjectName,
     names: &dyn Names,
 ) -> Result<&'static OperatorClass, SqlError> {
-    let given = name.schema().map(|own| own.text.as_str());
-    if let Some(schema) = given.filter(|own| !names.has_schema(own)) {
+    let given = name.schema().map(|schema| schema.text.as_str());
+    if let Some(schema) = given.filter(|schema| !names.has_schema(schema)) {
         let message = format!("schema \"{schema}\" does not exist");
         return Err(SqlError::new(sqlstate::INVALID_SCHEMA_NAME, message));
     }
     given.map_or(Ok(()), |schema| names.use_schema(schema))?;
-    let found = OperatorClass::find(method, &name.name().text).filter(|own| {
-        let schema = names.scope().and_then(|scope| scope.built_in_schema(own.oid));
+    let found = OperatorClass::find(method, &name.name().text).filter(|class| {
+        let schema = names.scope().and_then(|scope| scope.built_in_schema(class.oid));
         schema.is_some() && (given.is_none() || given == schema)
     });
     found.ok_or_else(|| {

@@ -77,7 +77,8 @@ impl Binder<'_> {
             )
         };
         let plan = self.compute(plan, &mut parts, &mut postponed)?;
-        let (fields, width) = (parts.items.fields, parts.items.values.len());
+        let fields = parts.items.fields;
+        let width = parts.items.values.len();
         let mut exprs: Vec<Expr> = parts.items.values.into_iter().map(|v| v.expr).collect();
         let mut order: Vec<SortKey> = Vec::with_capacity(parts.order.len());
         let mut rules = parts.rules.iter();
@@ -213,8 +214,8 @@ fn postpone(parts: &mut SelectClauses, level: &mut Level, is_limited: bool) -> P
         });
     }
     let mut postponed = Postponed::default();
-    let is_limited =
-        is_limited && level.subqueries.iter_mut().flatten().all(|own| own.plan.is_repeatable());
+    let is_limited = is_limited
+        && level.subqueries.iter_mut().flatten().all(|subquery| subquery.plan.is_repeatable());
     for (at, value) in values.iter_mut().enumerate().filter(|(at, _)| !is_key[*at]) {
         let has_sets = !needs_sets && reads_set(&value.expr);
         if has_sets || value.expr.is_volatile() || is_limited && has_subquery(&value.expr) {
@@ -259,7 +260,8 @@ fn sorted(
     on: Option<Vec<Expr>>,
     query: &Query,
 ) -> Result<LogicalPlan, SqlError> {
-    let (input, mut keys) = (Box::new(plan), order.to_vec());
+    let input = Box::new(plan);
+    let mut keys = order.to_vec();
     let Some(on) = on else {
         return Ok(if keys.is_empty() { *input } else { LogicalPlan::Sort { input, keys } });
     };

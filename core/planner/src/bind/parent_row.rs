@@ -17,16 +17,17 @@ impl Binder<'_> {
     pub(super) fn inherited_fields(&self, from: &DataType, to: &DataType) -> Option<Vec<usize>> {
         let (DataType::Row(from), DataType::Row(to)) = (from, to) else { return None };
         let catalog = self.names.scope()?.catalog;
-        let (mut open, mut seen) = (vec![catalog.table_by_oid(from.oid)?], BTreeSet::new());
+        let mut open = vec![catalog.table_by_oid(from.oid)?];
+        let mut seen = BTreeSet::new();
         while !seen.contains(&to.oid) {
             budget::step();
             let next = open.pop()?;
-            open.extend(catalog.parents(next).filter(|own| seen.insert(own.oid)));
+            open.extend(catalog.parents(next).filter(|parent| seen.insert(parent.oid)));
         }
         budget::search(from.fields.len() * to.fields.len());
         to.fields
             .iter()
-            .map(|(name, _)| from.fields.iter().position(|own| own.0 == *name))
+            .map(|(name, _)| from.fields.iter().position(|field| field.0 == *name))
             .collect()
     }
 
@@ -34,7 +35,8 @@ impl Binder<'_> {
     #[inline]
     pub(super) fn parent_row(&self, value: &Typed, to: &DataType) -> Option<Typed> {
         let (DataType::Row(_), DataType::Row(ty)) = (&value.ty, to) else { return None };
-        let (places, mut locals) = (self.inherited_fields(&value.ty, to)?, Locals::default());
+        let places = self.inherited_fields(&value.ty, to)?;
+        let mut locals = Locals::default();
         let row = locals.once(value.clone());
         let items = places.into_iter().map(|at| part(&row, at, row.position).expr).collect();
         let otherwise = Some(Box::new(Expr::Row { ty: Arc::clone(ty), items, is_whole: true }));

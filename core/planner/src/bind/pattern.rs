@@ -33,15 +33,18 @@ impl Binder<'_> {
         escape: Option<&ast::Expr>,
         position: u32,
     ) -> Result<Expr, SqlError> {
-        let (value, pattern, op) =
-            (self.expr(operand)?, self.expr(pattern)?, kind.operator(negated));
+        let value = self.expr(operand)?;
+        let pattern = self.expr(pattern)?;
+        let op = kind.operator(negated);
+
+        // A user-defined operator replaces the built-in match.
         let is_plain = kind != LikeKind::SimilarTo && escape.is_none();
         let text = Typed::new(Expr::Column(0), DataType::Text, position);
         if self.implies_operator(op, [&value, if is_plain { &pattern } else { &text }], position) {
             let pattern =
                 if is_plain { pattern } else { self.escaped_pattern(kind, pattern, escape)? };
             let test = self.implied_operator(op, [&value, &pattern], position)?;
-            return test.map(|own| own.expr).ok_or_else(|| SqlError::unsupported("this pattern"));
+            return test.map(|test| test.expr).ok_or_else(|| SqlError::unsupported("this pattern"));
         }
         if value.ty == DataType::Bytea && kind == LikeKind::Like {
             if let Some(escape) = escape {
@@ -49,13 +52,18 @@ impl Binder<'_> {
             }
             return Ok(self.binary_typed(op, value, pattern, operand.position)?.expr);
         }
-        let (value, pattern) = (self.textual(value)?, self.textual(pattern)?);
+
+        // Match as text. A `citext` value ignores case.
+        let value = self.textual(value)?;
+        let pattern = self.textual(pattern)?;
         let ignores_case = value.ty.oid() == oid::CITEXT;
         self.trace_operator((position, None), op, value.ty.oid());
         let collation = self.common_collation([&value, &pattern])?;
         let pattern = self.coerce(pattern, &DataType::Text)?.expr;
         let escape = escape.map(|escape| self.text(escape)).transpose()?;
         let expr = Box::new(self.matched(value)?);
+
+        // SIMILAR TO becomes a regular expression.
         if kind == LikeKind::SimilarTo {
             let pattern = Box::new(similar_to(pattern, escape));
             return self.collated_pattern(
@@ -63,7 +71,8 @@ impl Binder<'_> {
                 &collation,
             );
         }
-        let (pattern, escape) = (Box::new(pattern), escape.map(Box::new));
+        let pattern = Box::new(pattern);
+        let escape = escape.map(Box::new);
         let case_insensitive = ignores_case || kind == LikeKind::ILike;
         self.collated_pattern(
             Expr::Like { expr, pattern, escape, negated, case_insensitive },
@@ -79,13 +88,14 @@ impl Binder<'_> {
         escape: Option<&ast::Expr>,
     ) -> Result<Typed, SqlError> {
         let name = if kind == LikeKind::SimilarTo { "similar_to_escape" } else { "like_escape" };
-        let (position, escape) = (pattern.position, escape.map(|own| self.expr(own)).transpose()?);
+        let position = pattern.position;
+        let escape = escape.map(|escape| self.expr(escape)).transpose()?;
         self.built_in_call(name, [pattern].into_iter().chain(escape).collect(), position)
     }
 
     /// Binds the escape character of a pattern.
     fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
-        let value = self.expr(expr).and_then(|own| self.textual(own))?;
+        let value = self.expr(expr).and_then(|value| self.textual(value))?;
         Ok(self.coerce(value, &DataType::Text)?.expr)
     }
 

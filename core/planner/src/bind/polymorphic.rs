@@ -63,11 +63,9 @@ pub fn check_determined(
 ) -> Result<(), SqlError> {
     let Some((group, shape)) = family(ty) else { return Ok(()) };
     let is_range = |shape| matches!(shape, Shape::Range | Shape::Multirange);
-    if routine
-        .signature()
-        .filter_map(family)
-        .any(|own| own.0 == group && (!is_range(shape) || is_range(own.1)))
-    {
+    if routine.signature().filter_map(family).any(|input_family| {
+        input_family.0 == group && (!is_range(shape) || is_range(input_family.1))
+    }) {
         return Ok(());
     }
     let needed = match (group, shape) {
@@ -101,14 +99,16 @@ impl ActualDomains {
                 arg.ty.is_nested() && family(declared) == Some((group, Shape::Array))
             });
             let rules = TypeRules::common(args.clone().filter_map(|(declared, arg)| {
-                Some(match family(declared).filter(|own| own.0 == group)?.1 {
-                    Shape::Element | Shape::NonArray => {
-                        element = if has_nested { arg.ty.innermost() } else { &arg.ty };
-                        arg.rules
-                    }
-                    Shape::Array => binder.element_rules(arg.rules),
-                    Shape::Enum | Shape::Range | Shape::Multirange => TypeRules::default(),
-                })
+                Some(
+                    match family(declared).filter(|declared_family| declared_family.0 == group)?.1 {
+                        Shape::Element | Shape::NonArray => {
+                            element = if has_nested { arg.ty.innermost() } else { &arg.ty };
+                            arg.rules
+                        }
+                        Shape::Array => binder.element_rules(arg.rules),
+                        Shape::Enum | Shape::Range | Shape::Multirange => TypeRules::default(),
+                    },
+                )
             }));
             [rules.domain, binder.array_rules(element, rules).domain]
         }))
@@ -142,7 +142,9 @@ impl ActualTypes {
 
     /// Returns `None` if the arguments do not fit together.
     pub(super) fn of(declared: &[DataType], given: &[DataType]) -> Option<Self> {
-        let (mut found, mut elements) = (Self::default(), [Vec::new(), Vec::new()]);
+        // Collect the element type that each typed argument implies, by family of polymorphic types.
+        let mut found = Self::default();
+        let mut elements = [Vec::new(), Vec::new()];
         for (declared, ty) in declared.iter().zip(given).filter(|(_, ty)| **ty != DataType::Unknown)
         {
             let Some((group, shape)) = family(declared) else { continue };
@@ -152,9 +154,13 @@ impl ActualTypes {
                     ty.element()?
                 }
                 Shape::Range | Shape::Multirange => {
-                    let own = found.ranges[group].get_or_insert(ty.range_family()?);
-                    (ty == if shape == Shape::Range { &own.range } else { &own.multirange })
-                        .then(|| own.bound.clone())?
+                    let range_family = found.ranges[group].get_or_insert(ty.range_family()?);
+                    (ty == if shape == Shape::Range {
+                        &range_family.range
+                    } else {
+                        &range_family.multirange
+                    })
+                    .then(|| range_family.bound.clone())?
                 }
                 Shape::Element | Shape::NonArray | Shape::Enum => ty.clone(),
             };
@@ -164,12 +170,14 @@ impl ActualTypes {
             return None;
         }
         found.elements = [elements[0].first().cloned(), Some(common(elements[1].iter()).ok()?)];
+
+        // Check the restrictions of the enum, non-array and range parameters.
         let fits = |(group, shape): (usize, Shape)| match (shape, &found.elements[group]) {
             (Shape::Enum, ty) => matches!(ty, Some(DataType::Enum(_))),
             (Shape::NonArray, ty) => !matches!(ty, Some(DataType::Array(_))),
-            (Shape::Range | Shape::Multirange, ty) => {
-                found.ranges[group].as_ref().is_none_or(|own| Some(&own.bound) == ty.as_ref())
-            }
+            (Shape::Range | Shape::Multirange, ty) => found.ranges[group]
+                .as_ref()
+                .is_none_or(|range_family| Some(&range_family.bound) == ty.as_ref()),
             (Shape::Element | Shape::Array, _) => true,
         };
         declared.iter().filter_map(family).all(fits).then_some(found)
@@ -177,6 +185,7 @@ impl ActualTypes {
 
     /// Returns the type for which a declared one stands. Fails with 42804 if no argument has a type.
     pub(super) fn actual(&self, ty: &DataType) -> Result<DataType, SqlError> {
+        // Resolve a row type field by field.
         if let DataType::Row(row) = ty
             && row.types().any(is_generic)
         {
@@ -200,16 +209,18 @@ impl ActualTypes {
         match (shape, self.elements[group].clone().ok_or_else(|| unknown(""))?) {
             (Shape::Range | Shape::Multirange, _) => self.ranges[group]
                 .clone()
-                .map(|own| if shape == Shape::Range { own.range } else { own.multirange })
+                .map(|range_family| {
+                    if shape == Shape::Range { range_family.range } else { range_family.multirange }
+                })
                 .ok_or_else(|| unknown(&format!(" {ty}"))),
-            (Shape::Array, own @ DataType::Array(_)) if !self.has_nested[group] => {
+            (Shape::Array, element @ DataType::Array(_)) if !self.has_nested[group] => {
                 Err(SqlError::new(
                     sqlstate::UNDEFINED_OBJECT,
-                    format!("could not find array type for data type {own}"),
+                    format!("could not find array type for data type {element}"),
                 ))
             }
-            (Shape::Array, own) => Ok(DataType::array_of(own)),
-            (Shape::Element | Shape::NonArray | Shape::Enum, own) => Ok(own),
+            (Shape::Array, element) => Ok(DataType::array_of(element)),
+            (Shape::Element | Shape::NonArray | Shape::Enum, element) => Ok(element),
         }
     }
 }
@@ -227,6 +238,8 @@ impl Binder<'_> {
             oid::ANYELEMENT => Some(arg.ty.clone()).filter(|ty| *ty != DataType::Unknown),
             _ => None, // not polymorphic
         };
+
+        // No cast is needed if the element types are equal or all text. Rows and arrays are left unchanged.
         let types = Vec::from_iter(function.args.iter().zip(&args).filter_map(element));
         let is_text = |ty: &DataType| matches!(ty, DataType::Text | DataType::Varchar(_));
         let is_nested =
@@ -237,6 +250,8 @@ impl Binder<'_> {
         {
             return Ok(args);
         }
+
+        // Find the common element type, and cast the arguments that have another.
         let ty = match common(types.iter()) {
             Ok(ty) => ty,
             Err(_) if types.iter().all(|ty| can_cast(ty, &types[0], CastContext::Implicit)) => {
@@ -251,10 +266,10 @@ impl Binder<'_> {
             }
         };
         let cast = |(declared, arg): (&u32, Typed)| match element((declared, &arg)) {
-            Some(own) if own.oid() != ty.oid() && *declared == oid::ANYARRAY => {
+            Some(element_type) if element_type.oid() != ty.oid() && *declared == oid::ANYARRAY => {
                 self.coerce(arg, &DataType::array_of(ty.clone()))
             }
-            Some(own) if own.oid() != ty.oid() => self.coerce(arg, &ty),
+            Some(element_type) if element_type.oid() != ty.oid() => self.coerce(arg, &ty),
             _ => Ok(arg),
         };
         function.args.iter().zip(args).map(cast).collect()

@@ -33,10 +33,10 @@ fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
         return !common.is_geometric();
     }
     let is_list = 1 < items.iter().filter(is_fixed).count();
-    let own = comparison_type(common, common);
-    items
-        .iter()
-        .all(|item| is_list && is_fixed(&item) || comparison_type(&operand.ty, &item.ty) == own)
+    let compared_type = comparison_type(common, common);
+    items.iter().all(|item| {
+        is_list && is_fixed(&item) || comparison_type(&operand.ty, &item.ty) == compared_type
+    })
 }
 
 /// Whether an item of IN that reads a column would turn the comparisons of `citext` with the others into those of `text`.
@@ -110,13 +110,14 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let mut locals = Locals::default();
         let value = locals.small(self.expr(operand)?);
-        let (low, high) = (self.expr(low)?, self.expr(high)?);
+        let low = self.expr(low)?;
+        let high = self.expr(high)?;
         let mut within = |first: usize, value: Typed, low: Typed, high: Typed| {
             // A user-defined `<` need not be the opposite of `>=`.
             let is_outside = negated
                 && [("<", &low), (">=", &low), (">", &high), ("<=", &high)]
                     .into_iter()
-                    .any(|(op, own)| self.implies_operator(op, [&value, own], position));
+                    .any(|(op, bound)| self.implies_operator(op, [&value, bound], position));
             let [one, other] = match is_outside {
                 true => [(first, "<", CompareOp::Lt), (first + 1, ">", CompareOp::Gt)],
                 false => [(first, ">=", CompareOp::Ge), (first + 1, "<=", CompareOp::Le)],
@@ -134,8 +135,11 @@ impl Binder<'_> {
                 Expr::And(both)
             })
         };
+
+        // `a BETWEEN x AND y` becomes `a >= x AND a <= y`. SYMMETRIC also accepts the bounds in reverse order.
         let test = if is_symmetric {
-            let (low, high) = (locals.small(low), locals.small(high));
+            let low = locals.small(low);
+            let high = locals.small(high);
             Expr::Or(vec![
                 within(0, value.clone(), low.clone(), high.clone())?,
                 within(2, value, high, low)?,
@@ -156,7 +160,8 @@ impl Binder<'_> {
             return test;
         }
         // A literal NULL needs no operator of the type.
-        let is_null = |own: &Typed| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown));
+        let is_null =
+            |operand: &Typed| matches!(operand.expr, Expr::Const(Datum::Null, DataType::Unknown));
         if !is_null(&left)
             && !is_null(&right)
             && self.implies_operator("=", [&left, &right], position)
@@ -170,7 +175,8 @@ impl Binder<'_> {
             false => self.comparable("=", left, right, position)?,
         };
         self.collate_pair("=", [&mut left, &mut right])?;
-        let (left, right) = (Box::new(left.expr), Box::new(right.expr));
+        let left = Box::new(left.expr);
+        let right = Box::new(right.expr);
         Ok(boolean(Expr::IsDistinct { left, right, negated }, position))
     }
 
@@ -182,9 +188,9 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let mut locals = Locals::default();
-        let [left, right] = operands.map(|own| locals.once(own));
+        let [left, right] = operands.map(|operand| locals.once(operand));
         let [one, other] = [&left, &right]
-            .map(|own| Expr::IsNull { expr: Box::new(own.expr.clone()), negated: false });
+            .map(|operand| Expr::IsNull { expr: Box::new(operand.expr.clone()), negated: false });
         let otherwise =
             Some(Box::new(self.compare_values("=", CompareOp::Eq, left, right, position)?.expr));
         let branches = vec![(one, other.clone()), (other, Expr::constant(Datum::Bool(false)))];
@@ -212,7 +218,9 @@ impl Binder<'_> {
         let is_row = matches!(operand.ty, DataType::Row(_));
         let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
         let is_defined = self.has_operators()
-            && items.iter().any(|own| self.implies_operator(op, [&operand, own], position));
+            && items
+                .iter()
+                .any(|list_item| self.implies_operator(op, [&operand, list_item], position));
         if let (false, Ok(ty)) = (is_row || is_defined, common)
             && compares_in(&ty, &operand, &items)
             && !keeps_citext(&ty, &operand, &items)
@@ -258,13 +266,15 @@ impl Binder<'_> {
         items: &mut [Typed],
         position: u32,
     ) -> Result<(), SqlError> {
-        let fixed = Vec::from_iter(items.iter_mut().filter(|own| own.expr.columns().is_empty()));
-        let all = || [operand].into_iter().chain(fixed.iter().map(|own| &**own));
-        let (2.., Ok(ty)) = (fixed.len(), types::common(all().map(|own| &own.ty))) else {
+        let fixed = Vec::from_iter(
+            items.iter_mut().filter(|list_item| list_item.expr.columns().is_empty()),
+        );
+        let all = || [operand].into_iter().chain(fixed.iter().map(|list_item| &**list_item));
+        let (2.., Ok(ty)) = (fixed.len(), types::common(all().map(|value| &value.ty))) else {
             return Ok(());
         };
         let to = Typed::new(Expr::Column(0), ty.without_modifier(), position)
-            .ruled(TypeRules::common(all().map(|own| own.rules)));
+            .ruled(TypeRules::common(all().map(|value| value.rules)));
         let is_defined = |item: &Typed| self.implies_operator(op, [operand, item], position);
         if ty.is_pseudo() || !(is_defined(&to) || all().skip(1).any(is_defined)) {
             return Ok(());
@@ -285,6 +295,8 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let left = self.expr(left)?;
         let right = self.expr(right)?;
+
+        // An operator other than a built-in comparison is bound as a test of one element.
         let Some(compare) = super::operator::comparison(op).filter(|_| !left.ty.is_geometric())
         else {
             return self.any_element(op, all, left, right, position);
@@ -294,6 +306,8 @@ impl Binder<'_> {
         if self.defines_for_item(op, [&left, &item], self.element_rules(right.rules))? {
             return self.any_element(op, all, left, right, position);
         }
+
+        // Give the operand and the elements comparable types.
         let (mut left, mut array) = match right.ty.element() {
             Some(element)
                 if element.oid() == left.ty.oid()
@@ -329,7 +343,8 @@ impl Binder<'_> {
         };
         self.trace_comparison((position, None), op, [&left.ty, array.ty.innermost()]);
         self.collate_pair(op, [&mut left, &mut array])?;
-        let (left, array) = (Box::new(left.expr), Box::new(array.expr));
+        let left = Box::new(left.expr);
+        let array = Box::new(array.expr);
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
     }
 
@@ -357,17 +372,21 @@ impl Binder<'_> {
         array: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (mut left, mut array) = (self.decided(left)?, array);
+        let mut left = self.decided(left)?;
+        let mut array = array;
+
+        // Infer the type of an untyped array from the left operand and the operator.
         if array.ty == DataType::Unknown {
             let element =
                 match registry::choose_operator(op, &[left.ty.clone(), DataType::Unknown], |oid| {
                     self.sees(oid, None)
                 }) {
                     _ if left.ty.is_string() => DataType::Text,
-                    Choice::One(own)
-                        if !own.args[1].is_pseudo() && own.args[1].element().is_none() =>
+                    Choice::One(candidate)
+                        if !candidate.args[1].is_pseudo()
+                            && candidate.args[1].element().is_none() =>
                     {
-                        own.args[1].clone()
+                        candidate.args[1].clone()
                     }
                     _ => left.ty.without_modifier(),
                 };
@@ -377,6 +396,8 @@ impl Binder<'_> {
             let message = "op ANY/ALL (array) requires array on right side";
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
+
+        // Bind the test of one element. Local 0 is the left operand, and local 1 is the element.
         let mut value = std::mem::replace(&mut left.expr, Expr::Local(0));
         let item =
             Typed::new(Expr::Local(1), element, position).ruled(self.element_rules(array.rules));
@@ -409,6 +430,8 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let left = self.expr(left)?;
         let (mut bound, outer) = self.nested_query(query)?;
+
+        // A row constructor is compared with all columns of the subquery, as one row.
         let by_fields = is_constructor(&left)
             && matches!(&left.ty, DataType::Row(row) if row.fields.len() == bound.fields.len());
         let left =
@@ -423,6 +446,8 @@ impl Binder<'_> {
         };
         let column = Typed::new(Expr::Column(0), field.ty.clone(), position)
             .collated(outside(&field.collation));
+
+        // For a user-defined operator, `a op ANY (SELECT …)` becomes `a op ANY (ARRAY(SELECT …))`.
         if self.defines_for_item(op, [&left, &column], field.rules)? {
             if column.ty.element().is_some() {
                 return Err(SqlError::unsupported(format!(
@@ -441,6 +466,8 @@ impl Binder<'_> {
             let what = format!("operator {op} with ANY or ALL");
             return Err(SqlError::unsupported(what).at(position));
         };
+
+        // Cast both sides to one type. The cast of the column becomes a projection of the subquery.
         let (mut left, mut right) = self.comparable(op, left, column, position)?;
         self.trace_comparison((position, None), op, [&left.ty, &right.ty]);
         self.collate_pair(op, [&mut left, &mut right])?;
@@ -462,8 +489,8 @@ impl Binder<'_> {
         query: &Query,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let ((mut bound, outer), width) =
-            (self.nested_query(query)?, super::row::parts(&left).len());
+        let (mut bound, outer) = self.nested_query(query)?;
+        let width = super::row::parts(&left).len();
         // PostgreSQL refuses a single column of rows. Stored definitions may have one.
         if let [only] = bound.fields.as_slice()
             && matches!(only.ty, DataType::Row(_))

@@ -99,7 +99,8 @@ impl Binder<'_> {
         let scope = std::mem::take(&mut level.scope);
         let named = std::mem::take(&mut level.named);
         let windows = std::mem::take(&mut level.named_windows);
-        let (has_from, reads_work) = (level.has_from, std::mem::take(&mut level.reads_work));
+        let has_from = level.has_from;
+        let reads_work = std::mem::take(&mut level.reads_work);
         let result = bind(self);
         let level = self.level();
         (level.scope, level.named, level.named_windows) = (scope, named, windows);
@@ -147,6 +148,8 @@ impl Binder<'_> {
             let message = format!("each {word} query must have the same number of columns");
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
         }
+
+        // Each result column has the name from the left side, and the common type and collation of both.
         let mut fields = Vec::with_capacity(left.fields.len());
         for (l, r) in left.fields.iter().zip(&right.fields) {
             let ty = types::common([&l.ty, &r.ty].into_iter())
@@ -165,6 +168,8 @@ impl Binder<'_> {
                 rules,
             });
         }
+
+        // Duplicates are found by the keys of the collations, if a column has one.
         let on = if operation.all && word == "UNION" { None } else { self.row_keys(&fields)? };
         // The last operator of a chain removes all duplicates.
         let left = match self.retype(left, &fields)? {
@@ -172,6 +177,8 @@ impl Binder<'_> {
             other => other,
         };
         let right = self.retype(right, &fields)?;
+
+        // UNION appends its inputs, and a chain of them shares one node. INTERSECT and EXCEPT continue below.
         let intersect = match operation.op {
             SetOperator::Union => {
                 let mut inputs = match left {
@@ -235,6 +242,7 @@ impl Binder<'_> {
         rows: &[Vec<ast::Expr>],
         targets: Option<&[DataType]>,
     ) -> Result<BoundQuery, SqlError> {
+        // Bind the values, and arrange them by column.
         let width = rows.first().map_or(0, Vec::len);
         let mut columns: Vec<Vec<Typed>> = vec![Vec::with_capacity(rows.len()); width];
         for row in rows {
@@ -248,9 +256,12 @@ impl Binder<'_> {
                 column.push(value);
             }
         }
+
+        // Give each column one type, and rebuild the rows.
         let mut fields = Vec::with_capacity(width);
         let mut out: Vec<Vec<Expr>> = vec![Vec::with_capacity(width); rows.len()];
         for (at, mut column) in columns.into_iter().enumerate() {
+            // A column of only untyped values takes the type of its target.
             if let Some(target) = targets.and_then(|targets| targets.get(at))
                 && column.iter().all(|value| value.ty == DataType::Unknown)
             {
@@ -281,6 +292,7 @@ impl Binder<'_> {
         let BoundQuery { mut plan, fields } = bound;
         let mut order = Vec::new();
         if !query.order_by.is_empty() {
+            // Bind the sort keys in a temporary scope of the result columns.
             let columns = fields.iter().enumerate().map(|(index, field)| ScopeColumn {
                 table: None,
                 schema: None,

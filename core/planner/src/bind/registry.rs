@@ -81,13 +81,13 @@ fn polymorphs_agree(args: &[DataType], types: &[DataType]) -> bool {
         let mut pairs = args.iter().zip(types).filter(|(arg, _)| *arg == wanted);
         pairs.next().map(|(_, ty)| ty)
     };
-    if let Some(own) = family_of(args, types) {
+    if let Some(family) = family_of(args, types) {
         // A literal beside a range is a range.
         let agrees = |(arg, ty): (&DataType, &DataType)| match arg {
             DataType::AnyElement => {
-                *ty != DataType::Unknown && can_cast(ty, &own.bound, CastContext::Implicit)
+                *ty != DataType::Unknown && can_cast(ty, &family.bound, CastContext::Implicit)
             }
-            _ => ty.range_family().is_none_or(|other| other == own),
+            _ => ty.range_family().is_none_or(|other| other == family),
         };
         return args.iter().zip(types).all(agrees);
     }
@@ -160,6 +160,7 @@ pub(super) fn choose(
     types: &[DataType],
     assumed: &[DataType],
 ) -> Choice {
+    // A candidate with exactly the assumed types wins.
     let exact = |candidate: &Candidate| {
         candidate.domains.is_empty()
             && candidate.args.iter().zip(assumed).all(|(arg, ty)| arg.oid() == ty.oid())
@@ -167,10 +168,14 @@ pub(super) fn choose(
     if let Some(at) = candidates.iter().position(exact) {
         return Choice::One(Box::new(candidates.swap_remove(at)));
     }
+
+    // Keep the candidates to which all arguments can be cast implicitly.
     candidates.retain(|candidate| {
         let args = candidate.args.iter().zip(types);
         args.clone().all(|(arg, ty)| can_cast(ty, arg, CastContext::Implicit))
     });
+
+    // Keep those with the most exact matches, and then those with the most preferred types.
     for round in [Round::Exact, Round::Preferred] {
         if candidates.len() <= 1 {
             break;
@@ -183,6 +188,8 @@ pub(super) fn choose(
         let best = candidates.iter().map(score).max().unwrap_or(0);
         candidates.retain(|candidate| score(candidate) == best);
     }
+
+    // Decide the untyped arguments by type category, and then by the type of the other arguments.
     if 1 < candidates.len() {
         by_category(&mut candidates, types);
     }
@@ -233,8 +240,9 @@ fn by_category(candidates: &mut Vec<Candidate>, types: &[DataType]) {
             return;
         };
         candidates.retain(|candidate| candidate.args[at].category() == category);
-        let is_preferred =
-            |own: &Candidate| own.args[at].is_preferred() && !own.domains.contains(&at);
+        let is_preferred = |candidate: &Candidate| {
+            candidate.args[at].is_preferred() && !candidate.domains.contains(&at)
+        };
         if candidates.iter().any(is_preferred) {
             candidates.retain(is_preferred);
         }
@@ -273,15 +281,15 @@ impl Candidate {
     /// 42704 if a type would be an array of arrays.
     pub(super) fn resolve_types(&mut self, types: &[DataType]) -> Result<(), SqlError> {
         let mut element = None;
-        if let Some(own) = family_of(&self.args, types) {
+        if let Some(family) = family_of(&self.args, types) {
             for ty in self.args.iter_mut().chain([&mut self.returns]) {
                 match ty.oid() {
-                    oid::ANYRANGE => *ty = own.range.clone(),
-                    oid::ANYMULTIRANGE => *ty = own.multirange.clone(),
+                    oid::ANYRANGE => *ty = family.range.clone(),
+                    oid::ANYMULTIRANGE => *ty = family.multirange.clone(),
                     _ => {}
                 }
             }
-            element = Some(own.bound);
+            element = Some(family.bound);
         }
         for (arg, ty) in self.args.iter().zip(types) {
             if *ty == DataType::Unknown {
@@ -311,7 +319,8 @@ impl Candidate {
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         }
         // A literal in `vector @> '1 2'` has the form of the vector.
-        let is_vector = |own: &&DataType| matches!(own, DataType::Int2Vector | DataType::OidVector);
+        let is_vector =
+            |argument: &&DataType| matches!(argument, DataType::Int2Vector | DataType::OidVector);
         let vector = types.iter().find(is_vector).filter(|_| self.returns == DataType::Bool);
         for (arg, ty) in self.args.iter_mut().zip(types) {
             *arg = match arg {
@@ -319,10 +328,10 @@ impl Candidate {
                 DataType::Any => ty.clone(),
                 DataType::AnyElement | DataType::AnyNonArray | DataType::AnyEnum => element.clone(),
                 // The cast of an `int2vector` or an `oidvector` gives the value its lower bound.
-                DataType::AnyArray if is_flat && let Some(own) = ty.element() => {
-                    DataType::array_of(own)
+                DataType::AnyArray if is_flat && let Some(element_type) = ty.element() => {
+                    DataType::array_of(element_type)
                 }
-                DataType::AnyArray if let Some(own) = vector => own.clone(),
+                DataType::AnyArray if let Some(vector_type) = vector => vector_type.clone(),
                 DataType::AnyArray => DataType::array_of(element.clone()),
                 _ => continue, // not a pseudo-type
             };

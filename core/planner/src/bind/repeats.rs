@@ -78,7 +78,8 @@ fn mentions<'q>(select: &'q Select, query: &'q Query) -> Vec<&'q Query> {
     };
     let order = query.order_by.iter().map(|item| &item.expr);
     let exprs = items.chain(&select.group_by).chain(&select.having).chain(order).chain(distinct);
-    let (mut open, mut found): (Vec<_>, _) = (exprs.collect(), Vec::new());
+    let mut open: Vec<_> = exprs.collect();
+    let mut found = Vec::new();
     while let Some(expr) = open.pop() {
         for part in expr.parts() {
             found.extend(part.subquery());
@@ -109,7 +110,8 @@ fn replace(expr: &mut Expr, normal: &Expr, patterns: &[Pattern]) {
 
 impl Originals {
     fn of(level: &Level, mentions: &[&Query]) -> Self {
-        let (mut originals, mut known) = (Self::default(), Vec::new());
+        let mut originals = Self::default();
+        let mut known = Vec::new();
         for &(number, address) in &level.subquery_sources {
             budget::search(mentions.len() + known.len());
             let query = mentions.iter().find(|query| std::ptr::eq(**query, address));
@@ -147,7 +149,8 @@ impl Originals {
 
     /// Removes each key of GROUP BY that repeats an earlier one. The keys of two items of the select list remain two.
     fn unite_group_keys(&self, grouping: &mut GroupKeys, parts: &SelectClauses) {
-        let (mut kept, mut places) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut places = Vec::new();
         for key in std::mem::take(&mut grouping.keys) {
             budget::search(kept.len() + parts.items.values.len());
             let is_item = parts.items.values.iter().any(|value| value.expr == key);
@@ -175,12 +178,12 @@ impl Originals {
         let mut known: Vec<_> = items.collect();
         for key in parts.order.iter_mut().chain(parts.distinct_on.iter_mut().flatten()) {
             let OutputKey::Own(expr) = key else { continue };
-            let Some(own) = self.pattern(expr) else { continue };
+            let Some(pattern) = self.pattern(expr) else { continue };
             budget::search(known.len());
-            match known.iter().find(|(_, earlier)| earlier.normal == own.normal) {
+            match known.iter().find(|(_, earlier)| earlier.normal == pattern.normal) {
                 Some((Some(at), _)) => *key = OutputKey::Item(*at),
                 Some((None, earlier)) => expr.clone_from(&earlier.expr),
-                None => known.push((None, own)),
+                None => known.push((None, pattern)),
             }
         }
     }
@@ -193,7 +196,8 @@ impl Originals {
         let aggregated = level.aggregates.iter_mut().flat_map(|call| call.exprs_mut());
         read.extend(aggregated.flat_map(|expr| numbers(expr)));
         read.extend(parts.all().into_iter().chain(level.exprs()).flat_map(|expr| numbers(expr)));
-        let repeated: BTreeSet<_> = self.0.iter().flat_map(|(own, first)| [*own, *first]).collect();
+        let repeated: BTreeSet<_> =
+            self.0.iter().flat_map(|(repeat, first)| [*repeat, *first]).collect();
         // The operands of a subquery read only earlier ones, or keys.
         for (number, subquery) in subqueries.iter_mut().enumerate().rev() {
             if repeated.contains(&number) && !read.contains(&number) {

@@ -48,7 +48,7 @@ static SIGNATURES: LazyLock<BTreeMap<&str, Vec<Vec<ReservedParameter>>>> = LazyL
     };
     let mut all = BTreeMap::<_, Vec<_>>::new();
     let words = WORDS.split_whitespace();
-    for (name, list) in words.filter_map(|own| own.strip_suffix(')')?.split_once('(')) {
+    for (name, list) in words.filter_map(|word| word.strip_suffix(')')?.split_once('(')) {
         all.entry(name).or_default().push(list.split(',').filter_map(parameter).collect());
     }
     all
@@ -60,25 +60,27 @@ fn argument_types(
     call: &FunctionCall,
     count: usize,
 ) -> Option<Vec<u32>> {
-    let place = |at: usize| match call.args.get(at).map(|own| &own.kind) {
-        Some(ExprKind::Named { name, .. }) => all.iter().position(|own| own.name == name.text),
+    let place = |at: usize| match call.args.get(at).map(|argument| &argument.kind) {
+        Some(ExprKind::Named { name, .. }) => {
+            all.iter().position(|parameter| parameter.name == name.text)
+        }
         _ if at < all.len() => Some(at),
-        _ => all.iter().position(|own| own.is_variadic && !call.variadic),
+        _ => all.iter().position(|parameter| parameter.is_variadic && !call.variadic),
     };
     let places = (0..count).map(place).collect::<Option<Vec<_>>>()?;
     let is_complete =
-        all.iter().enumerate().all(|(at, own)| own.has_default || places.contains(&at));
-    let ty = |own: &ReservedParameter| match DataType::from_oid(own.ty, -1) {
-        Some(ty) if own.is_variadic && call.variadic && !ty.is_pseudo() => {
+        all.iter().enumerate().all(|(at, parameter)| parameter.has_default || places.contains(&at));
+    let ty = |parameter: &ReservedParameter| match DataType::from_oid(parameter.ty, -1) {
+        Some(ty) if parameter.is_variadic && call.variadic && !ty.is_pseudo() => {
             DataType::array_of(ty).oid()
         }
-        _ => own.ty,
+        _ => parameter.ty,
     };
     is_complete.then(|| places.into_iter().map(|at| ty(&all[at])).collect())
 }
 
 static TYPES: LazyLock<BTreeSet<&str>> =
-    LazyLock::new(|| WORDS.split_whitespace().filter(|own| !own.ends_with(')')).collect());
+    LazyLock::new(|| WORDS.split_whitespace().filter(|word| !word.ends_with(')')).collect());
 
 /// Whether `pg_catalog` has a type with this name in PostgreSQL. A domain could otherwise stand in for one that is missing here.
 pub(super) fn is_reserved_type(name: &str) -> bool {
@@ -88,7 +90,7 @@ pub(super) fn is_reserved_type(name: &str) -> bool {
 /// Whether `pg_catalog` has a function with this name, here or in PostgreSQL.
 pub(super) fn is_reserved_function(name: &str) -> bool {
     SIGNATURES.contains_key(name) && name != "citext"
-        || functions::candidates(name).iter().any(|own| extension_of(own.oid).is_none())
+        || functions::candidates(name).iter().any(|function| extension_of(function.oid).is_none())
 }
 
 /// Whether a comparison or a pattern of PostgreSQL or of an extension hides a user's operator that is called by the name `op`.
@@ -96,13 +98,14 @@ pub(super) fn is_reserved_operator(op: &str, operator: &RoutineDescriptor) -> bo
     let types = Vec::from_iter(operator.declared_oids());
     let extension =
         types.first().copied().and_then(extension_of).filter(|_| SIGNATURES.contains_key(op));
-    has_reserved_signature(op, &types) || extension.is_some_and(|own| repeats_member(operator, own))
+    has_reserved_signature(op, &types)
+        || extension.is_some_and(|extension| repeats_member(operator, extension))
 }
 
 /// Whether PostgreSQL has a function, a comparison or a pattern operator with exactly these types.
 pub(super) fn has_reserved_signature(name: &str, types: &[u32]) -> bool {
     let mut all = SIGNATURES.get(name).into_iter().flatten();
-    all.any(|own| own.iter().map(|it| &it.ty).eq(types))
+    all.any(|signature| signature.iter().map(|parameter| &parameter.ty).eq(types))
 }
 
 /// Returns the types to which PostgreSQL casts the operands of a comparison. Returns `None` if its operator is polymorphic.
@@ -110,16 +113,17 @@ pub(super) fn reserved_operands(op: &str, types: &[DataType; 2]) -> Option<Vec<D
     let known = types.iter().find(|ty| **ty != DataType::Unknown).unwrap_or(&DataType::Text);
     let assumed =
         types.each_ref().map(|ty| if *ty == DataType::Unknown { known } else { ty }.clone());
-    let (op, function) = (without_catalog(op), functions::by_id(caller_for('v'))?);
+    let op = without_catalog(op);
+    let function = functions::by_id(caller_for('v'))?;
     if has_reserved_signature(op, &assumed.each_ref().map(DataType::oid)) {
         return Some(assumed.into());
     }
     let all = SIGNATURES
         .get(op)?
         .iter()
-        .filter_map(|own| Candidate::new(function, &[own[0].ty, own[1].ty]));
-    let Choice::One(own) = choose(all.collect(), types, &assumed) else { return None };
-    own.args.iter().all(|ty| !ty.is_pseudo()).then_some(own.args)
+        .filter_map(|signature| Candidate::new(function, &[signature[0].ty, signature[1].ty]));
+    let Choice::One(chosen) = choose(all.collect(), types, &assumed) else { return None };
+    chosen.args.iter().all(|ty| !ty.is_pseudo()).then_some(chosen.args)
 }
 
 impl<'a> Binder<'a> {
@@ -149,21 +153,29 @@ impl<'a> Binder<'a> {
         else {
             return;
         };
+
+        // Nothing changes if the call cannot refer to a built-in function, or is already resolved.
         let is_visible = match DataType::from_sql_name(name, &[]) {
             Ok(ty) => self.sees_type(&call.name, &ty),
-            Err(_) => call.name.schema().is_none_or(|own| own.text == "pg_catalog"),
+            Err(_) => call.name.schema().is_none_or(|schema| schema.text == "pg_catalog"),
         };
         if !is_visible || self.resolved_routine(&call.name).is_some() {
             return;
         }
-        routines.retain(|own| {
-            self.precedes(&own.schema, function.oid)
-                || !has_reserved_signature(name, &Vec::from_iter(own.declared_oids()))
+
+        // A reserved signature hides a routine with the same types, unless the routine's schema comes first.
+        routines.retain(|routine| {
+            self.precedes(&routine.schema, function.oid)
+                || !has_reserved_signature(name, &Vec::from_iter(routine.declared_oids()))
         });
+
+        // Resolve the call as if all functions of PostgreSQL existed. Remove the routines if none of them wins.
         let missing = signatures
             .iter()
-            .filter_map(|own| Candidate::new(function, &argument_types(own, call, types.len())?))
-            .filter(|own| built_in.iter().all(|other| other.args != own.args));
+            .filter_map(|signature| {
+                Candidate::new(function, &argument_types(signature, call, types.len())?)
+            })
+            .filter(|candidate| built_in.iter().all(|other| other.args != candidate.args));
         let all = built_in.iter().cloned().chain(missing).collect();
         let is_lost = match self.choose_call(call, all, routines, args, types) {
             Choice::One(chosen) => chosen.routine.is_none(),

@@ -70,7 +70,9 @@ impl NameResolver<'_> {
     }
 
     pub(super) fn of_statement(names: &dyn Names) -> Self {
-        names.resolutions().map_or(Self::Session, |own| Self::Stored(Box::new(own.clone())))
+        names
+            .resolutions()
+            .map_or(Self::Session, |resolutions| Self::Stored(Box::new(resolutions.clone())))
     }
 
     pub(super) fn is_stored(&self) -> bool {
@@ -106,7 +108,7 @@ fn place_literals(text: &str, resolved: &mut Resolutions) {
         None
     });
     let taken: BTreeSet<u32> =
-        resolved.literals.values().flat_map(|own| &own.positions).copied().collect();
+        resolved.literals.values().flat_map(|literal| &literal.positions).copied().collect();
     for ((text, ..), literal) in &mut resolved.literals {
         let Some(equal) = strings.get(text) else { continue };
         if !literal.positions.is_subset(equal) {
@@ -120,7 +122,7 @@ fn place_literals(text: &str, resolved: &mut Resolutions) {
 fn has_labels(ty: &DataType) -> bool {
     match ty {
         DataType::Enum(_) => true,
-        DataType::Range(own) => has_labels(&own.bound),
+        DataType::Range(range) => has_labels(&range.bound),
         DataType::Array(element) => has_labels(element),
         DataType::Row(row) => row.types().any(has_labels),
         _ => false, // has no user-defined parts
@@ -149,7 +151,7 @@ impl<'a> Binder<'a> {
                 &ty,
             ) {
                 (Some(domain), _) => Some((domain, false)),
-                _ if built_in(name).is_ok_and(|own| own == ty) => None,
+                _ if built_in(name).is_ok_and(|built_in_type| built_in_type == ty) => None,
                 (None, DataType::Array(element)) => Some((element.oid(), !name.array)),
                 (None, ty) => Some((ty.oid(), false)),
             };
@@ -167,10 +169,11 @@ impl<'a> Binder<'a> {
             return built_in_rules(name).unwrap_or_default();
         };
         let known = self.names.scope().and_then(|scope| scope.catalog.type_by_oid(oid));
-        let is_domain =
-            known.is_some_and(|own| matches!(own.descriptor.shape, TypeShape::Domain(_)));
-        let oid =
-            known.filter(|_| name.array).map_or(oid, |own| own.descriptor.definition.array_oid);
+        let is_domain = known
+            .is_some_and(|user_type| matches!(user_type.descriptor.shape, TypeShape::Domain(_)));
+        let oid = known
+            .filter(|_| name.array)
+            .map_or(oid, |user_type| user_type.descriptor.definition.array_oid);
         TypeRules::of_domain(is_domain.then_some(oid))
     }
 
@@ -197,9 +200,11 @@ impl<'a> Binder<'a> {
         }
         Ok(match &self.resolver {
             NameResolver::Stored(_) => Vec::new(),
-            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => {
-                scope.callable(name).into_iter().filter(|own| visible.contains(&own.oid)).collect()
-            }
+            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => scope
+                .callable(name)
+                .into_iter()
+                .filter(|routine| visible.contains(&routine.oid))
+                .collect(),
             NameResolver::New { .. } | NameResolver::Session => scope.callable(name),
         })
     }
@@ -229,7 +234,7 @@ impl<'a> Binder<'a> {
             return None;
         };
         let Some(&id) = resolved.columns.get(&names.first()?.position) else {
-            names.last().filter(|own| own.text == "tableoid")?;
+            names.last().filter(|name| name.text == "tableoid")?;
             // A table may have another name by now. The rows of a trigger keep theirs.
             let is_row =
                 self.levels.first()?.scope.has_table(None, &names[0].text) && names.len() == 2;
@@ -238,12 +243,15 @@ impl<'a> Binder<'a> {
         };
         // The condition of a trigger has two rows, `old` and `new`.
         let scope = &self.levels.first()?.scope;
-        let own = &scope.columns.first()?.table;
-        let is_pair = scope.columns.last().is_some_and(|last| last.table != *own);
-        let row = if is_pair { names[0].text.clone() } else { own.clone()? };
+        let first_table = &scope.columns.first()?.table;
+        let is_pair = scope.columns.last().is_some_and(|last| last.table != *first_table);
+        let row = if is_pair { names[0].text.clone() } else { first_table.clone()? };
         let Some(id) = id else { return self.whole_row(&[Name { text: row, position }], position) };
-        let column = scope.of_table(None, &row).find(|own| own.attnum - 1 == id.cast_signed())?;
-        let (index, ty, rules) = (column.index, column.ty.clone(), column.rules);
+        let column =
+            scope.of_table(None, &row).find(|column| column.attnum - 1 == id.cast_signed())?;
+        let index = column.index;
+        let ty = column.ty.clone();
+        let rules = column.rules;
         let collation = column.collation.clone();
         Some(self.found(0, index, ty, position).collated(collation).ruled(rules))
     }
@@ -254,7 +262,11 @@ impl<'a> Binder<'a> {
         if let NameResolver::Stored(resolved) = &self.resolver
             && let Some(id) = resolved.fields.get(&(row.oid, name.to_owned()))
         {
-            return self.field_ids(row).iter().take(row.fields.len()).position(|own| own == id);
+            return self
+                .field_ids(row)
+                .iter()
+                .take(row.fields.len())
+                .position(|field_id| field_id == id);
         }
         if let (NameResolver::New { resolved, .. }, Some(table)) = (&mut self.resolver, table)
             && let Some(at) = table.ordinal(name)
@@ -262,13 +274,14 @@ impl<'a> Binder<'a> {
             resolved.fields.insert((row.oid, name.to_owned()), table.columns[at].id);
             self.views.note_field(row.oid, table.columns[at].id);
         }
-        row.fields.iter().position(|(own, _)| own == name)
+        row.fields.iter().position(|(field_name, _)| field_name == name)
     }
 
     /// Returns the type of a table's rows with the names that its columns had when the text was stored. A later column
     /// has an empty name, if the text has recorded all columns.
     pub(super) fn with_former_names(&mut self, row: &RowType) -> RowType {
-        let (mut former, ids) = (row.clone(), self.field_ids(row));
+        let mut former = row.clone();
+        let ids = self.field_ids(row);
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
         match (&mut self.resolver, table) {
             (NameResolver::New { resolved, .. }, Some(_)) => self
@@ -277,8 +290,8 @@ impl<'a> Binder<'a> {
                 .iter()
                 .for_each(|scope| resolved.record_columns(row.oid, scope.catalog)),
             (NameResolver::Stored(resolved), _) => {
-                let (names, is_complete) =
-                    (resolved.field_names(row.oid), resolved.former_columns(row.oid).is_some());
+                let names = resolved.field_names(row.oid);
+                let is_complete = resolved.former_columns(row.oid).is_some();
                 for ((name, _), id) in former.fields.iter_mut().zip(ids) {
                     match names.get(&id) {
                         Some(then) => name.clone_from(then),
@@ -302,6 +315,7 @@ impl<'a> Binder<'a> {
         to: &DataType,
         context: CastContext,
     ) -> Result<Typed, SqlError> {
+        // A statement of a session stores nothing.
         if matches!(self.resolver, NameResolver::Session) {
             if to.names_search_objects()
                 && let Some(known) = self.search_object(&value, to)?
@@ -316,7 +330,10 @@ impl<'a> Binder<'a> {
         else {
             return cast_to(value, to, context);
         };
-        let (key, position) = ((text.to_string(), to.oid(), to.typmod()), value.position);
+
+        // A stored definition uses the value that was recorded for the literal.
+        let key = (text.to_string(), to.oid(), to.typmod());
+        let position = value.position;
         let constant = |datum| Typed::new(Expr::Const(datum, to.clone()), to.clone(), position);
         if let NameResolver::Stored(resolved) = &self.resolver
             && let Some(literal) = resolved.literals.get(&key)
@@ -328,6 +345,8 @@ impl<'a> Binder<'a> {
             budget::build(datum.size_bytes());
             return Ok(constant(datum));
         }
+
+        // A new definition reads the literal now, and records its value and position.
         let cast = cast_to(value, to, context)?;
         let NameResolver::New { resolved, definer, .. } = &mut self.resolver else {
             return Ok(cast);
@@ -362,10 +381,12 @@ impl<'a> Binder<'a> {
             return Ok(None);
         };
         let found = scope.search_object(to.oid(), &super::deparse::object_name(text)).ok();
-        let Some(own) = found.and_then(|oid| scope.catalog.routine(oid)) else { return Ok(None) };
-        self.names.use_schema(&own.schema)?;
+        let Some(object) = found.and_then(|oid| scope.catalog.routine(oid)) else {
+            return Ok(None);
+        };
+        self.names.use_schema(&object.schema)?;
         Ok(Some(Typed::new(
-            Expr::Const(object_value(to.oid(), own.oid), to.clone()),
+            Expr::Const(object_value(to.oid(), object.oid), to.clone()),
             to.clone(),
             value.position,
         )))
@@ -384,7 +405,7 @@ impl<'a> Binder<'a> {
             resolved.record_columns(row.oid, catalog);
         }
         let former = Vec::from_iter(self.resolver.resolved()?.former_columns(row.oid)?.into_keys());
-        let places = table.columns.iter().map(|own| former.binary_search(&own.id).ok());
+        let places = table.columns.iter().map(|column| former.binary_search(&column.id).ok());
         (former.len() == count).then(|| places.collect())
     }
 

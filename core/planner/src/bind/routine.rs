@@ -29,23 +29,33 @@ use std::rc::Rc;
 /// Returns the parameter of each argument, or `None` if a routine cannot take the arguments.
 pub(super) fn places(routine: &RoutineDescriptor, call: &FunctionCall) -> Option<Vec<usize>> {
     let args = &call.args;
-    let taken: Vec<_> =
-        routine.parameters.iter().enumerate().filter(|(_, own)| routine.takes(own)).collect();
-    let variadic =
-        taken.last().filter(|(_, own)| own.mode == ParameterMode::Variadic && !call.variadic);
+    let taken: Vec<_> = routine
+        .parameters
+        .iter()
+        .enumerate()
+        .filter(|(_, parameter)| routine.takes(parameter))
+        .collect();
+    let variadic = taken
+        .last()
+        .filter(|(_, parameter)| parameter.mode == ParameterMode::Variadic && !call.variadic);
     let mut places = Vec::with_capacity(args.len());
-    for (at, arg) in args.iter().chain(call.within_group.iter().map(|own| &own.expr)).enumerate() {
-        let (place, own) = match &arg.kind {
+    for (at, arg) in args.iter().chain(call.within_group.iter().map(|key| &key.expr)).enumerate() {
+        let (place, parameter) = match &arg.kind {
             ExprKind::Named { .. } if variadic.is_some() => return None,
-            ExprKind::Named { name, .. } => taken.iter().find(|(_, own)| own.name == name.text)?,
+            ExprKind::Named { name, .. } => {
+                taken.iter().find(|(_, parameter)| parameter.name == name.text)?
+            }
             _ => taken.get(at).or(variadic)?,
         };
-        if (own.mode != ParameterMode::Variadic || call.variadic) && places.contains(place) {
+        if (parameter.mode != ParameterMode::Variadic || call.variadic) && places.contains(place) {
             return None;
         }
         places.push(*place);
     }
-    taken.iter().all(|(at, own)| own.default.is_some() || places.contains(at)).then_some(places)
+    taken
+        .iter()
+        .all(|(at, parameter)| parameter.default.is_some() || places.contains(at))
+        .then_some(places)
 }
 
 /// Returns the declared type of each argument. With `is_spread` those for a VARIADIC parameter are its elements.
@@ -55,8 +65,10 @@ pub(super) fn declared(
     is_spread: bool,
 ) -> Vec<DataType> {
     let all = places.iter().map(|at| &routine.parameters[*at]);
-    all.map(|own| own.variadic_element().filter(|_| is_spread).unwrap_or_else(|| own.ty.clone()))
-        .collect()
+    all.map(|parameter| {
+        parameter.variadic_element().filter(|_| is_spread).unwrap_or_else(|| parameter.ty.clone())
+    })
+    .collect()
 }
 
 /// Returns the function by which a plan calls a routine of a volatility.
@@ -97,25 +109,33 @@ impl Binder<'_> {
         types: &[DataType],
     ) -> Choice {
         // A built-in function hides a variadic one with the same types.
-        if let Some(at) = all.iter().position(|own| own.function.variadic)
-            && all.iter().any(|own| !own.function.variadic && own.args == all[at].args)
+        if let Some(at) = all.iter().position(|candidate| candidate.function.variadic)
+            && all
+                .iter()
+                .any(|candidate| !candidate.function.variadic && candidate.args == all[at].args)
         {
             all.remove(at);
         }
-        let (mut ranked, mut tied) = (Vec::new(), Vec::new());
-        for own in routines {
-            let Some(places) = places(own, call) else { continue };
+
+        // Rank each routine that can take the arguments.
+        let mut ranked = Vec::new();
+        let mut tied = Vec::new();
+        for routine in routines {
+            let Some(places) = places(routine, call) else { continue };
             let is_spread = !call.variadic
-                && own.parameters.iter().any(|own| own.mode == ParameterMode::Variadic);
-            let declared = declared(own, &places, is_spread);
-            let is_domain = |at: &usize| own.parameters[places[*at]].domain.is_some();
+                && routine
+                    .parameters
+                    .iter()
+                    .any(|parameter| parameter.mode == ParameterMode::Variadic);
+            let declared = declared(routine, &places, is_spread);
+            let is_domain = |at: &usize| routine.parameters[places[*at]].domain.is_some();
             let mut domains = Vec::from_iter((0..places.len()).filter(is_domain));
             let is_exact = !domains.is_empty()
                 && places
                     .iter()
                     .zip(&declared)
                     .map(|(at, ty)| {
-                        self.parameter_domain(&own.parameters[*at], ty).unwrap_or(ty.oid())
+                        self.parameter_domain(&routine.parameters[*at], ty).unwrap_or(ty.oid())
                     })
                     .eq(args.iter().map(Typed::declared_oid));
             if is_exact {
@@ -125,26 +145,32 @@ impl Binder<'_> {
             let rank = (
                 !is_exact,
                 domains.len(),
-                routines.iter().position(|first| first.schema == own.schema),
+                routines.iter().position(|first| first.schema == routine.schema),
                 is_spread,
             );
-            ranked.push((declared, rank, *own, domains));
+            ranked.push((declared, rank, *routine, domains));
         }
+
+        // Keep the best routine for each list of argument types, and note a tie with the next best.
         ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         for same in ranked.chunk_by(|one, other| one.0 == other.0) {
-            let (declared, rank, own, domains) = &same[0];
+            let (declared, rank, routine, domains) = &same[0];
             let is_built_in =
                 |first: &Candidate| first.routine.is_none() && first.args == *declared;
             if let Some(at) = all.iter().position(is_built_in) {
-                if !self.precedes(&own.schema, all[at].function.oid) || !domains.is_empty() {
+                if !self.precedes(&routine.schema, all[at].function.oid) || !domains.is_empty() {
                     continue;
                 }
                 all.remove(at);
             }
-            tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| own.oid));
-            let candidate = self.routine_candidate(own, declared.clone(), types);
-            all.extend(candidate.map(|own| Candidate { domains: domains.clone(), ..own }));
+            tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| routine.oid));
+            let candidate = self.routine_candidate(routine, declared.clone(), types);
+            all.extend(
+                candidate.map(|candidate| Candidate { domains: domains.clone(), ..candidate }),
+            );
         }
+
+        // Choose an overload. Candidates that need a user-defined cast or a cast to a parent row are a fallback.
         let fits = |(from, to): (&DataType, &DataType)| {
             can_cast(from, to, CastContext::Implicit)
                 || self.cast_for(from, to, CastContext::Implicit).is_some()
@@ -153,12 +179,16 @@ impl Binder<'_> {
         let has_casts =
             self.has_operators() || types.iter().any(|ty| matches!(ty, DataType::Row(_)));
         let mut converted = Vec::from_iter(
-            all.iter().filter(|own| has_casts && types.iter().zip(&own.args).all(fits)).cloned(),
+            all.iter()
+                .filter(|candidate| has_casts && types.iter().zip(&candidate.args).all(fits))
+                .cloned(),
         );
         match registry::choose(all, types, types) {
             // A user-defined cast never takes a call away from a function that needs none.
             Choice::Nothing if converted.len() == 1 => Choice::One(Box::new(converted.remove(0))),
-            Choice::One(own) if own.routine.as_ref().is_some_and(|own| tied.contains(&own.oid)) => {
+            Choice::One(chosen)
+                if chosen.routine.as_ref().is_some_and(|routine| tied.contains(&routine.oid)) =>
+            {
                 Choice::Ambiguous
             }
             choice => choice,
@@ -199,14 +229,20 @@ impl Binder<'_> {
                 position,
             ));
         }
+
+        // Otherwise keep the array, and call the function indirectly by its OID.
         args.insert(0, Expr::constant(Datum::Oid(chosen.function.oid)));
-        let (function, ty) =
-            (FunctionId::ROUTINES[chosen.function.volatility as usize], chosen.returns);
+        let function = FunctionId::ROUTINES[chosen.function.volatility as usize];
+        let ty = chosen.returns;
         Ok(Typed::new(Expr::Call { function, args, ty: ty.clone() }, ty, position))
     }
 
     fn note_outputs(&self, routine: &RoutineDescriptor, places: &[usize], args: &[ast::Expr]) {
-        for (at, _) in routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_output())
+        for (at, _) in routine
+            .parameters
+            .iter()
+            .enumerate()
+            .filter(|(_, parameter)| parameter.mode.is_output())
         {
             let given =
                 places.iter().position(|place| *place == at).map(|at| &unnamed(&args[at]).kind);
@@ -258,19 +294,25 @@ impl Binder<'_> {
         is_spread: bool,
         mut args: Vec<Typed>,
     ) -> Result<(Vec<Expr>, ActualTypes), SqlError> {
-        let inputs =
-            || routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_input());
+        let inputs = || {
+            routine.parameters.iter().enumerate().filter(|(_, parameter)| parameter.mode.is_input())
+        };
+
+        // Add the defaults of the inputs that have no argument.
         let mut declared = declared(routine, &places, is_spread);
-        for (at, own) in inputs() {
-            let Some(default) = own.default.as_ref().filter(|_| !places.contains(&at)) else {
+        for (at, parameter) in inputs() {
+            let Some(default) = parameter.default.as_ref().filter(|_| !places.contains(&at)) else {
                 continue;
             };
-            let (expr, ty) = match is_generic(&own.ty) {
+            let (expr, ty) = match is_generic(&parameter.ty) {
                 true => bind_stored(default, StoredKind::Value(&DataType::Unknown), self.names)?,
-                false => (bind_default(default, &own.ty, &own.name, self.names)?, own.ty.clone()),
+                false => (
+                    bind_default(default, &parameter.ty, &parameter.name, self.names)?,
+                    parameter.ty.clone(),
+                ),
             };
             args.push(Typed::new(expr, ty, 0));
-            declared.push(own.ty.clone());
+            declared.push(parameter.ty.clone());
             places.push(at);
         }
         let mut types = ActualTypes::of(&declared, &types_of(&args)).ok_or_else(|| {
@@ -281,20 +323,23 @@ impl Binder<'_> {
         })?;
         let typed = declared.iter().zip(&args).filter(|(_, arg)| arg.ty != DataType::Unknown);
         types.domains = ActualDomains::of(self, typed);
+
+        // Cast each argument to its parameter. Those of a VARIADIC parameter are collected in one array.
         let mut values = vec![None; routine.parameters.len()];
         for ((arg, declared), at) in args.into_iter().zip(&declared).zip(places) {
-            let (own, element) = (&routine.parameters[at], types.actual(declared)?);
-            let rules = types.rules(declared, self.parameter_domain(own, declared));
+            let parameter = &routine.parameters[at];
+            let element = types.actual(declared)?;
+            let rules = types.rules(declared, self.parameter_domain(parameter, declared));
             // An argument that has determined a polymorphic type satisfies its domain.
             let is_checked =
-                arg.rules == rules || own.domain.is_none() && arg.ty != DataType::Unknown;
+                arg.rules == rules || parameter.domain.is_none() && arg.ty != DataType::Unknown;
             let value = self.coerce(arg, &element)?.expr;
             let value = if is_checked { value } else { restricted(value, &element, rules) };
             match &mut values[at] {
                 Some(Expr::Array { items, .. } | Expr::Call { args: items, .. }) => {
                     items.push(value)
                 }
-                first if own.ty != *declared => {
+                first if parameter.ty != *declared => {
                     *first = Some(super::special::flat_array(element, vec![value]))
                 }
                 only => *only = Some(value),
@@ -306,13 +351,13 @@ impl Binder<'_> {
     /// Returns the domain of an argument that is declared with a type. That of a VARIADIC parameter applies to each element.
     pub(super) fn parameter_domain(
         &self,
-        own: &RoutineParameter,
+        parameter: &RoutineParameter,
         declared: &DataType,
     ) -> Option<u32> {
-        if own.ty == *declared {
-            own.domain
+        if parameter.ty == *declared {
+            parameter.domain
         } else {
-            self.element_rules(TypeRules::of_domain(own.domain)).domain
+            self.element_rules(TypeRules::of_domain(parameter.domain)).domain
         }
     }
 
@@ -326,8 +371,8 @@ impl Binder<'_> {
         routine
             .parameters
             .iter()
-            .find(|own| own.mode.is_output() && !own.name.is_empty())
-            .map(|own| own.name.clone())
+            .find(|parameter| parameter.mode.is_output() && !parameter.name.is_empty())
+            .map(|parameter| parameter.name.clone())
     }
 
     /// Binds the name of a column, or of a variable with its fields.
@@ -339,6 +384,8 @@ impl Binder<'_> {
         if let Some(value) = self.stored_column(names, position) {
             return Ok(value);
         }
+
+        // Look for a variable with this name. Without one, the name is a column or a computed field.
         let found = self
             .inlined
             .as_ref()
@@ -359,6 +406,8 @@ impl Binder<'_> {
                 _ => error,
             });
         }
+
+        // The remaining parts of the name select fields of the variable.
         let mut present = names[parts - 1..parts].to_vec();
         let field = |value: Typed, name: &Name| {
             let mut found = None;
@@ -386,11 +435,13 @@ impl Binder<'_> {
                     .as_ref()
                     .filter(|_| 1 < parts || self.sees_target())
                     .map(|call| &call.routine.name);
-                let all = routine.into_iter().chain(present.iter().map(|own| &own.text));
-                Some(Vec::from_iter(all.map(|own| super::deparse::identifier(own))).join("."))
+                let all = routine.into_iter().chain(present.iter().map(|name| &name.text));
+                Some(Vec::from_iter(all.map(|text| super::deparse::identifier(text))).join("."))
             });
             return variable;
         }
+
+        // Unless the variable takes precedence, a column with this name wins or makes the name ambiguous.
         match self.column(names, position) {
             Err(_) if !self.resolver.is_stored() => {
                 self.record_routine(&key, 0);
@@ -426,12 +477,14 @@ impl Binder<'_> {
         let rules = types.rules(&routine.returns, routine.domain);
         args.insert(0, Expr::constant(Datum::Oid(routine.oid)));
         if routine.signature().any(is_generic) {
-            let all = routine.parameters.iter().map(|own| &own.ty).chain([&returns]);
+            let all = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&returns]);
             let fields = all
                 .map(|ty| Ok((String::new(), types.actual(ty)?)))
                 .collect::<Result<_, SqlError>>()?;
-            let of_parameters =
-                routine.parameters.iter().map(|own| types.rules(&own.ty, own.domain));
+            let of_parameters = routine
+                .parameters
+                .iter()
+                .map(|parameter| types.rules(&parameter.ty, parameter.domain));
             let rules = TypeRules::of_fields(of_parameters.chain([rules]));
             args.push(Expr::constant(Datum::array(
                 DataType::Row(RowType { rules, ..RowType::new(fields) }.into()),

@@ -124,15 +124,16 @@ impl Binder<'_> {
         oid: u32,
         aliases: &[Name],
     ) -> bool {
-        let Some(mut names) = self.resolver.resolved().and_then(|own| own.former_columns(oid))
+        let Some(mut names) =
+            self.resolver.resolved().and_then(|resolved| resolved.former_columns(oid))
         else {
             return false;
         };
         budget::steps(names.len());
         names.values_mut().zip(aliases).for_each(|(name, alias)| *name = &alias.text);
-        for column in scope.columns.iter_mut().filter(|own| own.table.is_some()) {
-            if let Some((own, written)) = column.schema.as_mut().zip(name.schema()) {
-                own.clone_from(&written.text);
+        for column in scope.columns.iter_mut().filter(|column| column.table.is_some()) {
+            if let Some((schema, written)) = column.schema.as_mut().zip(name.schema()) {
+                schema.clone_from(&written.text);
             }
             match names.get(&(column.attnum - 1).cast_unsigned()) {
                 Some(name) => column.name.clone_from(name),
@@ -163,8 +164,8 @@ impl Binder<'_> {
         if let Some(mut all) = self.references().filter(|_| alias.is_none()) {
             all.targets.push((name.clone(), self.target.oid));
         }
-        let own = alias.unwrap_or(name.name()).text.clone();
-        self.level().targets.push(own);
+        let target_name = alias.unwrap_or(name.name()).text.clone();
+        self.level().targets.push(target_name);
     }
 
     /// Returns the result of [`body_references`] so far. The views and policies that the body reads do not add to it.
@@ -185,7 +186,7 @@ impl Binder<'_> {
     /// Returns the id of the column for each field of a row. Only in a table it can differ from the position.
     pub(super) fn field_ids(&self, row: &RowType) -> Vec<u16> {
         match self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid)) {
-            Some(table) => table.columns.iter().map(|own| own.id).collect(),
+            Some(table) => table.columns.iter().map(|column| column.id).collect(),
             None => (0..u16::MAX).take(row.fields.len()).collect(),
         }
     }
@@ -234,15 +235,19 @@ impl Binder<'_> {
         };
         // The row of a table in scope has only the former columns. An alias gives them their names, unless the table is a target.
         let table = match &row.kind {
-            ExprKind::Column(parts) => parts.last().map(|own| &own.text),
+            ExprKind::Column(parts) => parts.last().map(|part| &part.text),
             _ => None,
         };
-        let depth = table
-            .and_then(|name| self.levels.iter().rposition(|own| own.scope.has_table(None, name)));
+        let depth = table.and_then(|name| {
+            self.levels.iter().rposition(|level| level.scope.has_table(None, name))
+        });
         let present = |at: usize, former: &str| {
             let Some((table, depth)) = table.zip(depth) else { return Some(&ty.fields[at].0) };
             self.name_now(
-                self.levels[depth].scope.of_table(None, table).find(|own| own.name == former)?,
+                self.levels[depth]
+                    .scope
+                    .of_table(None, table)
+                    .find(|column| column.name == former)?,
                 depth,
             )
         };
@@ -266,7 +271,7 @@ impl Binder<'_> {
     /// Returns the name that a column of the level `depth` has in the present text.
     fn name_now<'s>(&'s self, column: &'s ScopeColumn, depth: usize) -> Option<&'s String> {
         let mut name = &column.name;
-        if column.table.as_ref().is_some_and(|own| self.levels[depth].targets.contains(own)) {
+        if column.table.as_ref().is_some_and(|table| self.levels[depth].targets.contains(table)) {
             name = self
                 .names
                 .scope()?
@@ -296,18 +301,20 @@ impl Binder<'_> {
         let depth = self.levels.len() - 1;
         for item in items {
             match item {
+                // In a statement that changes a table, `*` becomes a list of `present_name AS former_name`.
                 SelectItem::Star { table, position } if !self.levels[depth].targets.is_empty() => {
-                    let is_shown = |own: &&ScopeColumn| match table {
+                    let is_shown = |column: &&ScopeColumn| match table {
                         Some(name) => {
-                            !own.name.is_empty() && own.table.as_ref() == Some(&name.name().text)
+                            !column.name.is_empty()
+                                && column.table.as_ref() == Some(&name.name().text)
                         }
-                        None => !own.merged,
+                        None => !column.merged,
                     };
-                    let named = |own: &ScopeColumn| {
+                    let named = |column: &ScopeColumn| {
                         Some(format!(
                             "{} AS {}",
-                            self.present_name(own, depth)?,
-                            quote_ident(&own.name)
+                            self.present_name(column, depth)?,
+                            quote_ident(&column.name)
                         ))
                     };
                     let list = Vec::from_iter(
@@ -316,6 +323,7 @@ impl Binder<'_> {
                     all.spellings
                         .extend((!list.is_empty()).then(|| (*position, (None, list.join(", ")))));
                 }
+                // A column that is spelled anew keeps its former name as an alias.
                 SelectItem::Expr { expr, alias: None } => {
                     if let ExprKind::Column(names) = &expr.kind
                         && let Some((Some(name), text)) = all.spellings.get_mut(&names[0].position)

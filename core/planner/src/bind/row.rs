@@ -52,7 +52,7 @@ impl Binder<'_> {
                 continue;
             }
             let mut names =
-                Vec::from_iter(self.fields_of(item, false)?.into_iter().map(|own| own.0));
+                Vec::from_iter(self.fields_of(item, false)?.into_iter().map(|field| field.0));
             // A repeated name would find the first field with that name.
             let mut seen = std::collections::BTreeSet::new();
             for (at, name) in names.iter_mut().enumerate() {
@@ -78,7 +78,7 @@ impl Binder<'_> {
         let ast::ExprKind::Column(names) = &operand.kind else { return false };
         let mut columns =
             self.levels.iter().rev().flat_map(|level| level.scope.of_table(None, &names[0].text));
-        names.len() == 1 && columns.next().is_some_and(|own| own.is_whole)
+        names.len() == 1 && columns.next().is_some_and(|column| column.is_whole)
     }
 
     /// Binds a composite value, and returns its fields with their names. `is_item` means that they become columns of a result.
@@ -145,6 +145,8 @@ impl Binder<'_> {
                 (value, _) => value,
             };
         }
+
+        // The operand must be a row.
         let value = self.operand_of_field(operand)?;
         let DataType::Row(ty) = &value.ty else {
             let message = format!(
@@ -153,6 +155,8 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
+
+        // Find the field by its position or by its name.
         let numbered = field.text.strip_prefix(POSITIONAL).and_then(|at| at.parse::<usize>().ok());
         match numbered
             .or_else(|| self.field_position(ty, &field.text))
@@ -184,10 +188,11 @@ impl Binder<'_> {
     pub(super) fn if_present(&mut self, depth: usize, column: &ScopeColumn, value: Expr) -> Expr {
         let Some(name) = &column.table else { return value };
         let scope = &self.levels[depth].scope;
-        let required = scope.of_table(column.schema.as_deref(), name).find(|own| own.is_required);
+        let required =
+            scope.of_table(column.schema.as_deref(), name).find(|column| column.is_required);
         let (index, ty) = match (column.presence, required) {
             (Presence::Always, _) => return value,
-            (_, Some(own)) => (own.index, own.ty.clone()),
+            (_, Some(required_column)) => (required_column.index, required_column.ty.clone()),
             (Presence::Marked(marker), None) => (marker, DataType::Bool),
             (Presence::Optional, None) => {
                 self.marked.insert(name.clone());
@@ -205,11 +210,13 @@ impl Binder<'_> {
             [schema, name] => (Some(schema.text.as_str()), &name.text),
             _ => return None,
         };
+
+        // Find the innermost level that has this table, and collect its columns.
         let depth = self.levels.iter().rposition(|level| level.scope.has_table(schema, name))?;
         let mut columns: Vec<_> =
             self.levels[depth].scope.entries_of(schema, name).cloned().collect();
         let first = columns.first()?.clone();
-        columns.retain(|own| own.index < ScopeColumn::NOWHERE);
+        columns.retain(|column| column.index < ScopeColumn::NOWHERE);
         // The name of a function in FROM refers to its value.
         if let Some(value) = columns.iter().find(|column| column.is_whole) {
             return Some(
@@ -219,6 +226,8 @@ impl Binder<'_> {
             );
         }
         self.record_column(names, depth, None);
+
+        // Use the named row type of the relation if it fits the columns, and an anonymous one otherwise.
         let named = self.names.scope().and_then(|scope| match first.row_oid {
             0 if let Some(view) = crate::catalog::system_views::by_oid(first.table_oid) => {
                 Some(view.row_type())
@@ -233,16 +242,22 @@ impl Binder<'_> {
                     && (first.origin != ColumnOrigin::Derived || first.row_oid != 0)
                     && named.fields.len() == columns.len() =>
             {
-                for own in columns.iter().filter(|own| own.row_oid == 0) {
-                    self.require(own.table_oid, Operation::Column(privilege::SELECT, own.attnum));
+                for column in columns.iter().filter(|column| column.row_oid == 0) {
+                    self.require(
+                        column.table_oid,
+                        Operation::Column(privilege::SELECT, column.attnum),
+                    );
                 }
                 named
             }
             named => {
-                columns.retain(|own| !own.name.is_empty());
-                columns.iter().for_each(|own| self.note_column((own.table_oid, own.attnum)));
-                let fields =
-                    Vec::from_iter(columns.iter().map(|own| (own.name.clone(), own.ty.clone())));
+                columns.retain(|column| !column.name.is_empty());
+                columns
+                    .iter()
+                    .for_each(|column| self.note_column((column.table_oid, column.attnum)));
+                let fields = Vec::from_iter(
+                    columns.iter().map(|column| (column.name.clone(), column.ty.clone())),
+                );
                 match named {
                     Some(DataType::Row(named))
                         if self.with_former_names(&named).fields == fields
@@ -254,14 +269,18 @@ impl Binder<'_> {
                 }
             }
         };
+
+        // Build the row. It is null if an outer join has found no row of the table.
         let items = columns
             .iter()
-            .map(|own| {
-                own.value(self.found(depth, own.index, own.type_in_row().clone(), position).expr)
+            .map(|column| {
+                column.value(
+                    self.found(depth, column.index, column.type_in_row().clone(), position).expr,
+                )
             })
             .collect();
         let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
-        let collation = of_fields(columns.iter().map(|own| own.collation.clone()));
+        let collation = of_fields(columns.iter().map(|column| column.collation.clone()));
         let domain = Some(first.row_oid).filter(|oid| ty.oid != 0 && ![0, ty.oid].contains(oid));
         let row = Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position);
         Some(row.collated(collation).ruled(TypeRules::of_domain(domain)))
@@ -289,7 +308,8 @@ impl Binder<'_> {
         right: &Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (lefts, rights) = (parts(left), parts(right));
+        let lefts = parts(left);
+        let rights = parts(right);
         if lefts.len() != rights.len() {
             if [left, right]
                 .iter()
@@ -306,6 +326,8 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
         }
         let pairs = lefts.into_iter().zip(rights).collect::<Vec<_>>();
+
+        // `(a, b) = (c, d)` is `a = c AND b = d`, and `(a, b) <> (c, d)` is `a <> c OR b <> d`.
         if matches!(compare, CompareOp::Eq | CompareOp::Ne) {
             let mut tests = Vec::with_capacity(pairs.len());
             for (left, right) in pairs {
@@ -321,13 +343,16 @@ impl Binder<'_> {
         } else {
             ("pg_catalog.>", CompareOp::Gt)
         };
-        let symbol = |own| if without_catalog(op) == op { without_catalog(own) } else { own };
+        let symbol = |qualified| {
+            if without_catalog(op) == op { without_catalog(qualified) } else { qualified }
+        };
         let mut result: Option<Expr> = None;
         for (left, right) in pairs.into_iter().rev() {
             result = Some(match result {
                 None => self.compare_values(op, compare, left, right, position)?.expr,
                 Some(rest) => {
-                    let (l, r) = (left.clone(), right.clone());
+                    let l = left.clone();
+                    let r = right.clone();
                     let before =
                         self.compare_values(symbol(strict.0), strict.1, l, r, position)?.expr;
                     let equal = self
@@ -353,7 +378,7 @@ impl Binder<'_> {
         negated: bool,
         position: u32,
     ) -> Option<Result<Typed, SqlError>> {
-        let [DataType::Row(one), DataType::Row(other)] = both.map(|own| &own.ty) else {
+        let [DataType::Row(one), DataType::Row(other)] = both.map(|row| &row.ty) else {
             return None;
         };
         if !both.into_iter().all(is_constructor)
@@ -363,7 +388,7 @@ impl Binder<'_> {
             return None;
         }
         let tests = parts(both[0]).into_iter().zip(parts(both[1])).map(|(left, right)| {
-            self.is_distinct([left, right], false, position).map(|own| own.expr)
+            self.is_distinct([left, right], false, position).map(|test| test.expr)
         });
         Some(
             tests
@@ -393,7 +418,9 @@ impl Binder<'_> {
         op: &str,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (mut lefts, mut rights, mut types) = (Vec::new(), Vec::new(), Vec::new());
+        let mut lefts = Vec::new();
+        let mut rights = Vec::new();
+        let mut types = Vec::new();
         for (at, (value, field)) in parts(&left).into_iter().zip(&query.fields).enumerate() {
             let column = Typed::new(Expr::Column(at), field.ty.clone(), position)
                 .collated(outside(&field.collation));
@@ -467,8 +494,11 @@ pub(super) fn part(row: &Typed, at: usize, position: u32) -> Typed {
         Expr::Row { items, .. } if at < items.len() => items[at].clone(),
         record => Expr::Field { record: Box::new(record.clone()), at },
     };
-    let rules =
-        if let DataType::Row(own) = &row.ty { own.rules_at(at) } else { Default::default() };
+    let rules = if let DataType::Row(row_type) = &row.ty {
+        row_type.rules_at(at)
+    } else {
+        Default::default()
+    };
     Typed::new(expr, ty, position).ruled(rules).collated(of_field(&row.collation, at))
 }
 
@@ -483,5 +513,9 @@ pub(super) fn parts(row: &Typed) -> Vec<Typed> {
 
 pub(super) fn field_named(row: &Typed, name: &Name) -> Option<Typed> {
     let DataType::Row(ty) = &row.ty else { return None };
-    Some(part(row, ty.fields.iter().position(|(own, _)| *own == name.text)?, row.position))
+    Some(part(
+        row,
+        ty.fields.iter().position(|(field_name, _)| *field_name == name.text)?,
+        row.position,
+    ))
 }

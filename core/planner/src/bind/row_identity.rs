@@ -27,8 +27,9 @@ impl Binder<'_> {
 
     /// Adds the ids of the locked rows to the result of a cursor, or else that of the row of its only table.
     pub(super) fn add_row_ids(&mut self, select: &Select, items: &mut Items) {
-        let mut ids =
-            Vec::from_iter(self.level().scope.locked.iter().map(|own| (own.table.oid, own.column)));
+        let mut ids = Vec::from_iter(
+            self.level().scope.locked.iter().map(|locked| (locked.table.oid, locked.column)),
+        );
         let column = if ids.is_empty() { Field::ROW_ID } else { Field::LOCKED_ROW_ID };
         if let ([], [TableRef::Table { .. }], Distinct::No) =
             (&ids[..], &select.from[..], &select.distinct)
@@ -67,6 +68,8 @@ impl Binder<'_> {
         }
         self.first_row_id();
         let Some((plan, first)) = joined else { return Ok(None) };
+
+        // If the name is that of a `refcursor` variable, its value names the cursor.
         let mut name = Expr::constant(Datum::text(&cursor.text));
         if self.names.variable(std::slice::from_ref(cursor)).is_some() {
             let variable = ast::Expr {
@@ -80,15 +83,20 @@ impl Binder<'_> {
                 name = cast_to(value, &DataType::Text, CastContext::Explicit)?.expr;
             }
         }
+
+        // Keep only the row whose address is that of the cursor's current row.
         let call = |function, args| Expr::Call { function, args, ty: DataType::compound(oid::TID) };
-        let (own, id) =
-            (Expr::constant(Datum::Oid(table.oid)), Expr::Column(first + table.columns.len()));
+        let table_oid = Expr::constant(Datum::Oid(table.oid));
+        let id = Expr::Column(first + table.columns.len());
         let address = call(
             FunctionId::ROW_ADDRESS,
-            vec![own.clone(), id, Expr::constant(Datum::Bool(false))],
+            vec![table_oid.clone(), id, Expr::constant(Datum::Bool(false))],
         );
-        let condition =
-            Expr::compare(CompareOp::Eq, address, call(FunctionId::CURRENT_OF, vec![name, own]));
+        let condition = Expr::compare(
+            CompareOp::Eq,
+            address,
+            call(FunctionId::CURRENT_OF, vec![name, table_oid]),
+        );
         Ok(Some((filtered(plan, Some(condition)), first)))
     }
 
@@ -98,7 +106,8 @@ impl Binder<'_> {
         plan: LogicalPlan,
         query: &Query,
     ) -> Result<LogicalPlan, SqlError> {
-        let (scope, has_seed) = (std::mem::take(&mut self.level().scope), 1 < query.sample.len());
+        let scope = std::mem::take(&mut self.level().scope);
+        let has_seed = 1 < query.sample.len();
         if !scope.columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Scan(_))) {
             let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));

@@ -164,7 +164,7 @@ impl Scope {
         schema: Option<&'b str>,
         table: &'b str,
     ) -> impl Iterator<Item = &'a ScopeColumn> + use<'a, 'b> {
-        self.entries_of(schema, table).filter(|own| !own.name.is_empty())
+        self.entries_of(schema, table).filter(|column| !column.name.is_empty())
     }
 
     /// Returns all entries of a table.
@@ -183,8 +183,8 @@ impl Scope {
     pub(super) fn set_origin(&mut self, origin: ColumnOrigin) {
         self.columns
             .iter_mut()
-            .filter(|own| own.origin == ColumnOrigin::Row)
-            .for_each(|own| own.origin = origin);
+            .filter(|column| column.origin == ColumnOrigin::Row)
+            .for_each(|column| column.origin = origin);
     }
 
     /// Whether the scope contains a table with this name.

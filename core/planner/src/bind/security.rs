@@ -52,8 +52,8 @@ impl Binder<'_> {
 
     /// Requires EXECUTE on a built-in function whose privileges were changed. One that is restricted by default checks each call itself.
     pub(super) fn require_function(&self, oid: u32) -> Result<(), SqlError> {
-        let is_protected = |own: CatalogScope<'_>| {
-            own.catalog.present().security.protections.get(&(own.database, oid, None)).is_some()
+        let is_protected = |scope: CatalogScope<'_>| {
+            scope.catalog.present().security.protections.get(&(scope.database, oid, None)).is_some()
         };
         if self.names.scope().is_some_and(is_protected) {
             self.names.use_function(oid)
@@ -80,10 +80,11 @@ impl Binder<'_> {
     /// Requires a privilege on the target, and on the relations below it if it is a view. Returns the table with the
     /// role whose policies apply.
     fn require_target(&self, command: Rights) -> (u32, Option<u32>) {
-        let (mut object, mut role) = (self.target.oid, None);
+        let mut object = self.target.oid;
+        let mut role = None;
         self.require(object, Operation::AnyColumn(command));
-        for own in &self.target.views {
-            (object, role) = (own.relation, own.view.reader());
+        for target_view in &self.target.views {
+            (object, role) = (target_view.relation, target_view.view.reader());
             self.names.require(Requirement {
                 role,
                 object,
@@ -103,14 +104,15 @@ impl Binder<'_> {
         command: Rights,
     ) {
         let mut role = None;
-        for own in &self.target.views {
-            let at = place
-                .or_else(|| own.values.iter().position(|value| *value == Expr::Column(ordinal)));
-            place = at.and_then(|at| own.below[at]);
+        for target_view in &self.target.views {
+            let at = place.or_else(|| {
+                target_view.values.iter().position(|value| *value == Expr::Column(ordinal))
+            });
+            place = at.and_then(|at| target_view.below[at]);
             let operation = at
                 .map_or(Operation::Whole(command), |at| Operation::Column(command, at as i16 + 1));
-            self.names.require(Requirement { role, object: own.view.oid, operation });
-            role = own.view.reader();
+            self.names.require(Requirement { role, object: target_view.view.oid, operation });
+            role = target_view.view.reader();
         }
         let attnum = table.columns[ordinal].id as i16 + 1;
         self.trace_column(table.oid, attnum);
@@ -136,11 +138,13 @@ impl Binder<'_> {
         command: Rights,
         reads: bool,
     ) -> Result<Conditions, SqlError> {
-        let (target, visible) =
-            (self.require_target(command), if reads { privilege::SELECT } else { 0 });
+        let target = self.require_target(command);
+        let visible = if reads { privilege::SELECT } else { 0 };
         if command != privilege::DELETE {
             for (policy, condition) in self.policies(target, visible | command, command)? {
-                let (table, is_new, is_matched) = (table.oid, true, false);
+                let table = table.oid;
+                let is_new = true;
+                let is_matched = false;
                 self.names.note_policies(Some(RowCheck {
                     table,
                     command,
@@ -166,7 +170,8 @@ impl Binder<'_> {
         is_matched: bool,
     ) -> Result<(), SqlError> {
         for (policy, condition) in self.protect_new_rows(table, command, true)? {
-            let (table, is_new) = (table.oid, false);
+            let table = table.oid;
+            let is_new = false;
             self.names.note_policies(Some(RowCheck {
                 table,
                 command,
@@ -188,6 +193,8 @@ impl Binder<'_> {
         checked: Rights,
     ) -> Result<Conditions, SqlError> {
         let (table, role) = target;
+
+        // Policies apply only in a statement, to a table with row security, and to a role that is not exempt.
         let Some(CatalogScope { catalog, database, .. }) =
             self.names.scope().filter(|_| self.is_statement && !self.views.is_shallow)
         else {
@@ -198,7 +205,7 @@ impl Binder<'_> {
             .security
             .protections
             .get(&(database, table, None))
-            .is_some_and(|own| own.row_security)
+            .is_some_and(|protection| protection.row_security)
         {
             return Ok(Vec::new());
         }
@@ -210,10 +217,13 @@ impl Binder<'_> {
         let Some(mut policies) = authority.policies(table) else { return Ok(Vec::new()) };
         policies.sort_by(|one, other| one.name.cmp(&other.name));
         self.names.note_policies(None);
-        let (width, mut all) =
-            (catalog.table_by_oid(table).map_or(0, |table| table.columns.len()), Vec::new());
+
+        // For each command, add the OR of the permissive policies, and then each restrictive one with its name.
+        let width = catalog.table_by_oid(table).map_or(0, |table| table.columns.len());
+        let mut all = Vec::new();
         for (command, ..) in privilege::each(commands) {
-            let (mut permitted, first) = (Vec::new(), all.len());
+            let mut permitted = Vec::new();
+            let first = all.len();
             for policy in policies.iter().filter(|policy| policy.commands & command != 0) {
                 let Some(condition) =
                     policy.check.as_ref().filter(|_| command == checked).or(policy.using.as_ref())
@@ -228,6 +238,7 @@ impl Binder<'_> {
                     permitted.push(condition)
                 }
             }
+            // Without a permissive policy, no row passes.
             let any = match permitted.len() {
                 0 => Expr::constant(Datum::Bool(false)),
                 1 => permitted.remove(0),
@@ -308,11 +319,15 @@ fn check_recursion(
             )?;
         }
         let policies = authority.policies(table.oid).into_iter().flatten();
-        let conditions =
-            policies.filter(|own| own.commands & privilege::SELECT != 0).flat_map(|own| &own.using);
-        for condition in conditions.filter(|own| own.has_subquery) {
+        let conditions = policies
+            .filter(|policy| policy.commands & privilege::SELECT != 0)
+            .flat_map(|policy| &policy.using);
+        for condition in conditions.filter(|condition| condition.has_subquery) {
             if open.contains(&table.oid) {
-                let name = authority.catalog.table_by_oid(table.oid).map_or("", |own| &own.name);
+                let name = authority
+                    .catalog
+                    .table_by_oid(table.oid)
+                    .map_or("", |descriptor| &descriptor.name);
                 let message =
                     format!("infinite recursion detected in policy for relation \"{name}\"");
                 return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));

@@ -58,6 +58,8 @@ impl Binder<'_> {
         let is_side = std::mem::take(&mut self.is_side)
             && select.distinct == Distinct::No
             && query.order_by.is_empty();
+
+        // Bind FROM and WHERE.
         self.check_locking(select, query)?;
         let locking = &query.locking;
         let plan = self.bind_from_items(&select.from, &|table| lock_of(locking, table))?;
@@ -66,6 +68,8 @@ impl Binder<'_> {
         self.check_locked_names(locking)?;
         let plan = if query.sample.is_empty() { plan } else { self.sampled(plan, query)? };
         let plan = self.filter(plan, select.filter.as_ref())?;
+
+        // Bind the select list. An untyped value gets the type of its target, or else text.
         let mut items = self.items(&select.items, Clause::Select)?;
         check_width(items.values.len())?;
         for (at, value) in items.values.iter_mut().enumerate() {
@@ -78,8 +82,11 @@ impl Binder<'_> {
                 items.fields[at].ty = ty;
             }
         }
+
+        // Bind GROUP BY, HAVING and the keys of DISTINCT and ORDER BY.
         let mut keys = self.group_keys(&select.group_by, &mut items)?;
-        let having = |own| self.within(Clause::Having, |binder| binder.condition(own, "HAVING"));
+        let having =
+            |condition| self.within(Clause::Having, |binder| binder.condition(condition, "HAVING"));
         let having = select.having.as_ref().map(having).transpose()?;
         let mut parts = self.with_keys(items, having, &select.distinct, query)?;
 
@@ -95,6 +102,8 @@ impl Binder<'_> {
         } else if query.is_cursor && !groups {
             self.add_row_ids(select, &mut parts.items);
         }
+
+        // Add the grouping and the filter of HAVING to the plan.
         let plan = if groups {
             let plan = self.expand_keys(plan, &mut keys, &mut parts)?;
             self.group(plan, keys, &mut parts.all())?
@@ -156,6 +165,7 @@ impl Binder<'_> {
     ) -> Result<Items, SqlError> {
         let mut out = Items { values: Vec::new(), fields: Vec::new() };
         for item in items {
+            // An item that expands a row value yields one column for each field.
             if let Some(row) = self.expanded(item) {
                 for (name, value) in self.within(clause, |binder| binder.fields_of(&row, true))? {
                     out.fields.push(self.field(name, &value));
@@ -273,7 +283,8 @@ impl Binder<'_> {
         distinct: &Distinct,
         query: &Query,
     ) -> Result<SelectClauses, SqlError> {
-        let (mut order, mut rules) = (Vec::new(), Vec::new());
+        let mut order = Vec::new();
+        let mut rules = Vec::new();
         for item in &query.order_by {
             order.push(self.output_value(&item.expr, &items, "ORDER BY", &mut rules)?);
         }
@@ -333,7 +344,8 @@ impl Binder<'_> {
                 .map(|key| self.output_value(key, items, "SELECT DISTINCT ON", rules).map(Some))
                 .collect(),
             Distinct::All => {
-                let check = |own: &Typed| self.check_sortable(&own.ty, "equality", own.position);
+                let check =
+                    |value: &Typed| self.check_sortable(&value.ty, "equality", value.position);
                 items.values.iter().try_for_each(check).map(|()| None)
             }
             Distinct::No => Ok(None),

@@ -117,7 +117,7 @@ impl Binder<'_> {
         let earlier = sets
             .iter()
             .take_while(|_| is_shared)
-            .position(|own| own.as_ref().is_some_and(|own| own.call == call));
+            .position(|set| set.as_ref().is_some_and(|set| set.call == call));
         let mut expr = Expr::Column(SET_BASE + earlier.unwrap_or(sets.len()));
         sets.extend(earlier.is_none().then(|| Some(BoundSet { call, ty: ty.clone(), position })));
         // In FROM, the module `table_function` applies the rules.
@@ -191,7 +191,9 @@ impl Binder<'_> {
             let (ready, rest): (Vec<usize>, Vec<usize>) = wanted.into_iter().partition(is_ready);
             wanted = rest;
             assert!(!ready.is_empty(), "calls of functions contain each other");
-            let (mut calls, mut places, mut next) = (Vec::new(), Vec::new(), plan.width());
+            let mut calls = Vec::new();
+            let mut places = Vec::new();
+            let mut next = plan.width();
             for at in ready {
                 let Some(mut set) = sets[at].take() else { continue };
                 places.push((

@@ -123,7 +123,8 @@ impl Binder<'_> {
                 Ok(Some(Typed::new(expr, ty, position).ruled(rules).collated(collation)))
             }
             ("current_timestamp" | "current_time" | "localtimestamp" | "localtime", [digits]) => {
-                let (now, digits) = (self.bare_call(name, position)?, self.expr(digits)?);
+                let now = self.bare_call(name, position)?;
+                let digits = self.expr(digits)?;
                 let args = vec![now.expr, self.coerce(digits, &DataType::Int4)?.expr];
                 Ok(Some(Typed {
                     expr: Expr::Call { function: FunctionId::ROUND_TIME, args, ty: now.ty.clone() },
@@ -131,14 +132,18 @@ impl Binder<'_> {
                 }))
             }
             ("nullif", [left, right]) => {
-                let (left, right) = (self.expr(left)?, self.expr(right)?);
+                let left = self.expr(left)?;
+                let right = self.expr(right)?;
                 let is_defined = self.implies_operator("=", [&left, &right], position);
                 let (left, right) = if is_defined {
                     (left, right)
                 } else {
                     self.comparable("=", left, right, position)?
                 };
-                let (ty, collation) = (left.ty.clone(), self.common_collation([&left, &right])?);
+                let ty = left.ty.clone();
+                let collation = self.common_collation([&left, &right])?;
+                // With a user-defined `=` or a collation key, `NULLIF(a, b)` becomes
+                // `CASE WHEN a = b THEN NULL ELSE a END`.
                 if is_defined
                     || self
                         .key_rule(&collation, &ty, super::collated::KeyUse::Equality)?
@@ -216,7 +221,8 @@ impl Binder<'_> {
             return self.compare_rows(op, compare, &left, &right, position);
         }
         let mut locals = Locals::default();
-        let (left, right) = (locals.once(left), locals.once(right));
+        let left = locals.once(left);
+        let right = locals.once(right);
         self.compare_rows(op, compare, &left, &right, position).map(|test| locals.around(test))
     }
 

@@ -107,8 +107,8 @@ impl BoundChange {
     /// Returns the number of columns that RETURNING can read.
     pub(super) fn width(&self) -> usize {
         match self {
-            Self::Scan(own) => own.table.columns.len(),
-            Self::Join(own) => own.plan.width(),
+            Self::Scan(scan) => scan.table.columns.len(),
+            Self::Join(join) => join.plan.width(),
         }
     }
 }
@@ -161,7 +161,8 @@ pub fn bind(
     let ((root, fields), _) = bound;
     // A parameter whose type was not determined is text, like a literal without a type.
     let parameters = binder.parameters.into_iter().map(|ty| ty.unwrap_or(DataType::Text)).collect();
-    let (slot_types, ctes) = (binder.slot_types, binder.ctes);
+    let slot_types = binder.slot_types;
+    let ctes = binder.ctes;
     Ok(BoundStatement {
         root,
         fields,

@@ -86,7 +86,8 @@ pub fn define_into(
     kind: StoredKind<'_>,
     definer: Definer<'_>,
 ) -> Result<Bound, SqlError> {
-    let (expr, mut binder) = (parse_expression(&stored.text)?, Binder::new(definer.names, &[]));
+    let expr = parse_expression(&stored.text)?;
+    let mut binder = Binder::new(definer.names, &[]);
     binder.resolver =
         NameResolver::New { resolved: stored.resolved.clone(), definer, has_table: true };
     let bound = binder.of_kind(&expr, kind);
@@ -267,7 +268,8 @@ pub fn bind_conversion(
     names: &dyn Names,
 ) -> Result<Expr, SqlError> {
     let old = &table.columns[column];
-    let (name, wanted) = (&old.name, to.base_name());
+    let name = &old.name;
+    let wanted = to.base_name();
     if let Some(expr) = using {
         return Binder::new(names, &[]).over(expr, Some(table), Clause::Conversion, |binder| {
             let value = binder.expr(expr)?;
@@ -288,7 +290,7 @@ pub fn bind_conversion(
     }
     let convert = |binder: &mut Binder<'_>| binder.try_coerce(value, to, CastContext::Assignment);
     let (converted, _) = Binder::new(names, &[]).nested(convert)?;
-    converted.map(|own| own.expr).ok_or_else(|| {
+    converted.map(|value| value.expr).ok_or_else(|| {
         let message = format!("column \"{name}\" cannot be cast automatically to type {wanted}");
         let quoted = shardforge_base::identifier::quote_ident(name);
         SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
@@ -323,14 +325,15 @@ pub fn bind_index<'a>(
 impl Binder<'_> {
     /// Prepares the partial and expression indexes of a table for the optimizer.
     pub(super) fn bind_indexes(&self, table: &Rc<TableDescriptor>) -> Result<(), SqlError> {
-        for index in
-            table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key)).filter(
-                |index| {
-                    !index.options.is_plain() && index.options.has_entries()
-                        || index.options.is_inverted
-                        || index.options.is_approximate()
-                },
-            )
+        for index in table
+            .indexes
+            .iter()
+            .chain(table.partitioning.iter().map(|partitioning| &partitioning.key))
+            .filter(|index| {
+                !index.options.is_plain() && index.options.has_entries()
+                    || index.options.is_inverted
+                    || index.options.is_approximate()
+            })
         {
             bind_index(table, index, self.names)?;
         }

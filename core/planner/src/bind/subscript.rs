@@ -21,7 +21,9 @@ enum Bracket<'a> {
 impl Binder<'_> {
     /// Binds a value with all brackets that follow it.
     pub(super) fn subscripts(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
-        let (mut inner, mut brackets, position) = (expr, Vec::new(), expr.position);
+        let mut inner = expr;
+        let mut brackets = Vec::new();
+        let position = expr.position;
         // The brackets of one chain have the same position. Parentheses end a chain.
         while inner.position == position {
             let (operand, bracket) = match &inner.kind {
@@ -35,12 +37,14 @@ impl Binder<'_> {
             inner = operand;
         }
         let mut value = self.value(inner)?;
+
+        // An array takes all brackets at once, one for each dimension. So does a geometric value.
         if let Some(element) = value.ty.element() {
             let base = i32::from(matches!(value.ty, DataType::Array(_)));
             if DIMENSIONS_MAX < brackets.len() {
                 return Err(too_many_dimensions());
             }
-            let is_slice = brackets.iter().any(|own| matches!(own, Bracket::Range(..)));
+            let is_slice = brackets.iter().any(|bracket| matches!(bracket, Bracket::Range(..)));
             if is_slice && !matches!(value.ty, DataType::Array(_)) {
                 value =
                     cast_to(value, &DataType::array_of(element.clone()), CastContext::Explicit)?;
@@ -53,12 +57,14 @@ impl Binder<'_> {
             return Ok(self.part_of_array(value, element, &brackets, base)?.ruled(rules));
         }
         if let Some(part) = value.ty.geometric_part() {
-            if brackets.iter().any(|own| matches!(own, Bracket::Range(..))) {
+            if brackets.iter().any(|bracket| matches!(bracket, Bracket::Range(..))) {
                 let message = "slices of fixed-length arrays not implemented";
                 return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
             }
             return self.part_of_array(value, part, &brackets, 0);
         }
+
+        // Other types take one bracket at a time, from left to right.
         while let Some(bracket) = brackets.pop() {
             value = match bracket {
                 Bracket::Index(index) if value.ty == DataType::Name => {
@@ -92,7 +98,8 @@ impl Binder<'_> {
         ty: DataType,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (element, mut items) = (ty.element().unwrap_or(DataType::Oid), Vec::new());
+        let element = ty.element().unwrap_or(DataType::Oid);
+        let mut items = Vec::new();
         for item in given {
             let item = self.expr(item)?;
             items.push(self.assign(item, &element, "array")?);
@@ -143,6 +150,7 @@ impl Binder<'_> {
         brackets: &[Bracket<'_>],
         base: i32,
     ) -> Result<Typed, SqlError> {
+        // Bind the lower or the upper bounds of all dimensions. In a slice, `[n]` means `[1:n]`.
         let mut bounds = |is_high: bool| {
             let mut items = Vec::new();
             for bracket in brackets.iter().rev() {
@@ -170,13 +178,17 @@ impl Binder<'_> {
             if let [one] = items.as_mut_slice() {
                 return Ok(one.take().map(Box::new));
             }
+            // With several dimensions, an omitted bound becomes the extreme integer.
             let whole = || Expr::constant(Datum::Int4(if is_high { i32::MAX } else { i32::MIN }));
             Ok::<_, SqlError>(Some(Box::new(Expr::Array {
                 element: DataType::Int4,
                 items: items.into_iter().map(|item| item.unwrap_or_else(whole)).collect(),
             })))
         };
-        let (array, position) = (Box::new(value.expr), value.position);
+
+        // Without a range, the upper bounds are the subscripts of one element.
+        let array = Box::new(value.expr);
+        let position = value.position;
         Ok(match (bounds(false)?, bounds(true)?) {
             (_, Some(index))
                 if brackets.iter().all(|bracket| matches!(bracket, Bracket::Index(_))) =>

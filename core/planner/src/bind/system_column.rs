@@ -37,18 +37,20 @@ impl Binder<'_> {
         let Some(number) = self.system_number(name, qualifiers.is_empty()) else {
             return Ok(None);
         };
+
+        // Find the one table that the qualifiers refer to. Subqueries and views have no system columns.
         let columns = &self.levels[depth].scope.columns;
         budget::search(columns.len());
-        let mut found = columns.iter().filter(|own| {
-            own.table_oid != 0
-                && own.table.is_some()
-                && !matches!(own.origin, ColumnOrigin::Derived | ColumnOrigin::View)
-                && !(qualifiers.is_empty() && matches!(own.origin, ColumnOrigin::Version(_)))
+        let mut found = columns.iter().filter(|column| {
+            column.table_oid != 0
+                && column.table.is_some()
+                && !matches!(column.origin, ColumnOrigin::Derived | ColumnOrigin::View)
+                && !(qualifiers.is_empty() && matches!(column.origin, ColumnOrigin::Version(_)))
                 && qualifiers
                     .iter()
                     .rev()
-                    .zip([&own.table, &own.schema])
-                    .all(|(given, own)| own.as_ref() == Some(&given.text))
+                    .zip([&column.table, &column.schema])
+                    .all(|(given, qualifier)| qualifier.as_ref() == Some(&given.text))
         });
         let Some(first) = found.next().cloned() else { return Ok(None) };
         if !self.resolver.is_stored() && found.any(|other| other.table != first.table) {
@@ -59,6 +61,8 @@ impl Binder<'_> {
         if self.trace.is_some() {
             return Ok(Some(self.printed_system_column(depth, &first, number, name)));
         }
+
+        // The value depends on the system column and on the origin of the table's rows.
         let tid = DataType::compound(oid::TID);
         if number == XMIN
             && let Some(expr) = self.stamp(depth, &first, position)
@@ -179,16 +183,16 @@ impl Binder<'_> {
         let none = Expr::Const(Datum::Oid(0), DataType::Xid);
         let Some(existed) = existed else { return Ok(none) };
         let number = |value| Typed::new(Expr::constant(Datum::Int8(value)), DataType::Int8, 0);
-        let own = self.built_in_call("txid_current", Vec::new(), 0)?;
-        let own = self.binary_typed("%", own, number(u32::MAX.into()), 0)?;
-        let own = cast_to(
-            self.binary_typed("+", own, number(1), 0)?,
+        let transaction_id = self.built_in_call("txid_current", Vec::new(), 0)?;
+        let wrapped_id = self.binary_typed("%", transaction_id, number(u32::MAX.into()), 0)?;
+        let nonzero_id = cast_to(
+            self.binary_typed("+", wrapped_id, number(1), 0)?,
             &DataType::Text,
             CastContext::Explicit,
         )?;
         let branches = vec![(
             self.found(depth, existed, DataType::Bool, 0).expr,
-            cast_to(own, &DataType::Xid, CastContext::Explicit)?.expr,
+            cast_to(nonzero_id, &DataType::Xid, CastContext::Explicit)?.expr,
         )];
         Ok(Expr::Case { operand: None, branches, otherwise: Some(Box::new(none)) })
     }
@@ -198,7 +202,7 @@ impl Binder<'_> {
         scope
             .columns
             .first()
-            .and_then(|own| own.table.as_ref())
+            .and_then(|column| column.table.as_ref())
             .is_some_and(|name| self.addressed.contains(name))
     }
 
@@ -218,36 +222,43 @@ impl Binder<'_> {
 
     /// Returns the OID of the table or partition that stores the row with the column `first`.
     fn table_oid(&mut self, depth: usize, first: &ScopeColumn, position: u32) -> Option<Expr> {
+        // A table with descendants has a hidden column with the OID.
         let mut columns = self.levels[depth].scope.columns.iter();
-        if let Some(own) =
-            columns.find(|own| own.table.is_none() && own.schema == first.table).cloned()
+        if let Some(oid_column) =
+            columns.find(|column| column.table.is_none() && column.schema == first.table).cloned()
         {
-            return Some(self.found(depth, own.index, own.ty, position).expr);
+            return Some(self.found(depth, oid_column.index, oid_column.ty, position).expr);
         }
+
+        // For a table without partitions, the OID is a constant.
         let oid = Expr::Const(Datum::Oid(first.table_oid), DataType::Oid);
         let Some(catalog) = self.names.scope().map(|scope| scope.catalog) else { return Some(oid) };
         let Some(table) =
-            catalog.table_by_oid(first.table_oid).filter(|own| own.partitioning.is_some())
+            catalog.table_by_oid(first.table_oid).filter(|table| table.partitioning.is_some())
         else {
             return Some(oid);
         };
+
+        // Otherwise compute the partition from the columns of all partition keys. The other columns are null.
         let mut args = vec![Expr::constant(Datum::Null); table.columns.len()];
-        let keys = catalog.partition_tree(table).flat_map(|own| {
-            own.partitioning
+        let keys = catalog.partition_tree(table).flat_map(|member| {
+            member
+                .partitioning
                 .iter()
-                .flat_map(|key| key.key.ordinals(own))
-                .filter_map(|at| own.ordinal_in(table, at))
+                .flat_map(|key| key.key.ordinals(member))
+                .filter_map(|at| member.ordinal_in(table, at))
         });
         for at in BTreeSet::from_iter(keys) {
             let attnum = table.columns[at].id as i16 + 1;
             let mut columns = self.levels[depth].scope.columns.iter();
-            let own = columns
-                .find(|own| {
-                    (own.table_oid, &own.table, own.attnum) == (table.oid, &first.table, attnum)
+            let key_column = columns
+                .find(|column| {
+                    (column.table_oid, &column.table, column.attnum)
+                        == (table.oid, &first.table, attnum)
                 })?
                 .clone();
             self.note_column((table.oid, attnum));
-            args[at] = self.found(depth, own.index, own.ty, position).expr;
+            args[at] = self.found(depth, key_column.index, key_column.ty, position).expr;
         }
         args.insert(0, oid);
         Some(Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid })

@@ -35,6 +35,8 @@ impl Binder<'_> {
         }
         let alias_name = alias.map_or(&name.name().text, |alias| &alias.name.text).clone();
         let renamed: &[Name] = alias.map_or(&[], |alias| &alias.columns);
+
+        // A WITH query or a transition table hides a relation with the same name.
         if name.parts.len() == 1
             && let Some(place) =
                 self.visible_ctes.iter().rposition(|cte| cte.name == name.name().text)
@@ -53,6 +55,8 @@ impl Binder<'_> {
         if let Some(plan) = self.transition_table(name, &alias_name, renamed)? {
             return Ok(plan);
         }
+
+        // Resolve the relation, and apply the column aliases to its scope.
         let relation = self.relation(name)?;
         let mut scope = relation_scope(&relation, &alias_name, alias.is_none());
         let is_restored =
@@ -88,10 +92,11 @@ impl Binder<'_> {
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
         // The entry of a relation without columns identifies the relation, too.
-        for own in scope.columns.iter_mut().filter(|own| own.index == ScopeColumn::NOWHERE) {
-            own.table_oid = relation.oid();
+        for column in scope.columns.iter_mut().filter(|column| column.index == ScopeColumn::NOWHERE)
+        {
+            column.table_oid = relation.oid();
             if let Relation::Table(_) = relation {
-                own.origin = ColumnOrigin::Row;
+                column.origin = ColumnOrigin::Row;
             }
         }
         let filter = self.protect_scan(&relation, lock.is_some())?;
@@ -115,6 +120,7 @@ impl Binder<'_> {
                         .hint("Use the REFRESH MATERIALIZED VIEW command."));
                 }
                 self.bind_indexes(&table)?;
+                // The id of a locked row follows the columns of the table.
                 if let Some(lock) = lock {
                     if table.materialized.is_some() {
                         return Err(SqlError::new(
@@ -133,7 +139,8 @@ impl Binder<'_> {
             }
             Relation::UserView(view) if self.views.is_shallow => {
                 self.add_domains(&view, &mut scope)?;
-                let (schema, name) = (view.schema.clone(), view.name.clone());
+                let schema = view.schema.clone();
+                let name = view.name.clone();
                 ScanSource::View { schema, name, width: view.columns.len() }
             }
             Relation::UserView(view) => {
@@ -153,11 +160,12 @@ impl Binder<'_> {
 
     /// Resolves the name of a relation.
     pub(super) fn relation(&self, name: &ObjectName) -> Result<Relation, SqlError> {
+        // A stored query finds the relation by its recorded OID.
         if self.resolver.is_stored() {
             let oid = self
                 .resolver
                 .resolved()
-                .and_then(|own| own.routines.get(&(name.position(), String::new())));
+                .and_then(|resolved| resolved.routines.get(&(name.position(), String::new())));
             if let Some(found) = oid.and_then(|oid| self.names.relation_by_oid(*oid)) {
                 return Ok(found);
             }
@@ -176,13 +184,15 @@ impl Binder<'_> {
             let state = sqlstate::FEATURE_NOT_SUPPORTED;
             return Err(SqlError::new(state, message).at(name.position()));
         }
+
+        // Look up the name, and check the privilege on the relation's schema.
         let schema = name.schema().map(|schema| schema.text.as_str());
         let found = self.names.relation(schema, &name.name().text);
-        if let Some(own) = found
+        if let Some(relation) = found
             .as_ref()
             .and_then(|found| self.names.scope()?.catalog.relation_by_oid(found.oid()))
         {
-            self.require_schema(name, own.schema())?;
+            self.require_schema(name, relation.schema())?;
         }
         if let Some((call, found)) = self.inlined.as_ref().zip(found.as_ref()) {
             call.relations.borrow_mut().push((name.position(), found.oid()));
@@ -197,7 +207,7 @@ impl Binder<'_> {
 impl Scope {
     /// Returns the name that qualifies the columns of one table, unless it is the table's own.
     pub(super) fn alias_of(&self, table: &str) -> Option<Rc<str>> {
-        self.columns.first()?.table.as_deref().filter(|own| *own != table).map(Rc::from)
+        self.columns.first()?.table.as_deref().filter(|alias| *alias != table).map(Rc::from)
     }
 }
 
@@ -232,6 +242,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
     };
     let columns = match relation {
         Relation::Table(table) => {
+            // The columns of a table also have their primary key flag, number, nullability, collation and rules.
             let mut columns: Vec<ScopeColumn> = table
                 .columns
                 .iter()
@@ -239,7 +250,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 .map(|(at, c)| column(at, &c.name, &c.ty, table.oid, &table.schema))
                 .collect();
             let primary = table.declared_key().filter(|key| key.unique);
-            for key in primary.iter().flat_map(|own| &own.columns) {
+            for key in primary.iter().flat_map(|primary_key| &primary_key.columns) {
                 columns[usize::from(key.column)].primary = true;
             }
             for (column, described) in columns.iter_mut().zip(&table.columns) {

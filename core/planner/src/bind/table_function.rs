@@ -69,6 +69,8 @@ impl Binder<'_> {
         left: &Scope,
     ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
         self.level().scope = left.clone();
+
+        // Bind the calls at a nested level, so that the columns to the left become captured values.
         let ((input, functions), captures) = self.nested(|binder| {
             binder.within(Clause::From, |binder| {
                 let mut functions = Vec::new();
@@ -93,10 +95,14 @@ impl Binder<'_> {
             .as_ref()
             .map(|alias| &alias.name)
             .or(function.calls.first().map(|call| call.name.name()));
-        let name = name.map(|own| own.text.clone()).unwrap_or_default();
+        let name = name.map(|name| name.text.clone()).unwrap_or_default();
         let is_scalar = matches!(functions.as_slice(), [one] if one.is_scalar && !matches!(one.fields[0].ty, DataType::Row(_)));
-        let (mut calls, mut fields, mut exprs, width) =
-            (Vec::new(), Vec::new(), Vec::new(), input.width());
+
+        // Collect the output columns of all functions.
+        let mut calls = Vec::new();
+        let mut fields = Vec::new();
+        let mut exprs = Vec::new();
+        let width = input.width();
         for rows in functions {
             for field in &rows.fields {
                 exprs.push(rows.value(width + exprs.len(), field)?);
@@ -104,12 +110,16 @@ impl Binder<'_> {
             calls.push(rows.call);
             fields.extend(rows.fields);
         }
+
+        // The column of a single scalar function is named after its OUT parameter, or else after the table.
         if let ([field], [call]) = (fields.as_mut_slice(), function.calls.as_slice())
             && is_scalar
             && field.name == call.name.name().text
         {
             field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
+
+        // Build the plan: expand the calls, and flatten composite results. A single call may be inlined.
         let ordinality = function.ordinality;
         let single = (calls.len() == 1 && !ordinality && function.types.is_empty())
             .then(|| calls[0].clone());
@@ -123,15 +133,17 @@ impl Binder<'_> {
         if let Some(call) = single {
             plan = self.inlined(&call, &fields)?.unwrap_or(plan);
         }
+
+        // Name the columns, and make them the scope.
         if ordinality {
             fields.push(plain("ordinality", DataType::Int8));
         }
         let columns: &[Name] = function.alias.as_ref().map_or(&[], |alias| &alias.columns);
         rename(&mut fields, columns, &name)?;
         let mut scope = derived(&name, &fields);
-        for own in &mut scope.columns {
-            (own.is_whole, own.row_oid) = (is_scalar && !ordinality, row_oid);
-            own.merged |= own.name.is_empty();
+        for column in &mut scope.columns {
+            (column.is_whole, column.row_oid) = (is_scalar && !ordinality, row_oid);
+            column.merged |= column.name.is_empty();
         }
         self.level().scope = scope;
         Ok((plan, self.own_captures(captures, true)?))
@@ -156,6 +168,8 @@ impl Binder<'_> {
         let mut value = self.decided(value)?;
         self.collate_row(&mut value);
         self.collate_domain(&mut value);
+
+        // A function that returns no set yields one row with its value.
         let mut sets = std::mem::take(&mut self.level().sets).into_iter().flatten();
         let Some(set) = sets.next() else {
             let fields = vec![Field {
@@ -166,6 +180,8 @@ impl Binder<'_> {
             let call = SetCall { function: None, args: vec![value.expr], width: 1 };
             return Ok(Rows { call, fields, is_scalar: true, is_defined: false });
         };
+
+        // A set-returning function must be the outermost call.
         if value.expr != Expr::Column(SET_BASE) {
             let message = "set-returning functions must appear at top level of FROM";
             let state = sqlstate::FEATURE_NOT_SUPPORTED;
@@ -195,7 +211,8 @@ impl Binder<'_> {
         call: &FunctionCall,
         list: &[(Name, TypeName)],
     ) -> Result<(), SqlError> {
-        let position = list.first().map_or(call.name.position(), |own| own.0.position);
+        let position =
+            list.first().map_or(call.name.position(), |definition| definition.0.position);
         let error = |rest: &str| {
             Err(SqlError::new(
                 sqlstate::SYNTAX_ERROR,
@@ -203,7 +220,9 @@ impl Binder<'_> {
             )
             .at(position))
         };
-        let known = match rows.fields.first().map(|own| &own.ty) {
+
+        // Only a function that returns an anonymous record can have a list, and `record` requires one.
+        let known = match rows.fields.first().map(|field| &field.ty) {
             Some(DataType::Record) if list.is_empty() => {
                 return error("required for functions returning \"record\"");
             }
@@ -218,6 +237,8 @@ impl Binder<'_> {
             Some(DataType::Row(row)) => Some(Arc::clone(row)),
             _ => return error("only allowed for functions returning \"record\""),
         };
+
+        // Build the row type from the list, and make it the result type of the call.
         let fields = list.iter().map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
         let mut row = RowType::new(fields.collect::<Result<_, SqlError>>()?);
         row.rules = TypeRules::of_fields(list.iter().map(|(_, ty)| self.type_rules(ty)));
@@ -231,19 +252,22 @@ impl Binder<'_> {
 
 /// Fails with 42804 if a list of columns has other types than the record of a function.
 fn check_defined(known: &RowType, defined: &RowType) -> Result<(), SqlError> {
-    let (count, wanted) = (known.fields.len(), defined.fields.len());
+    let count = known.fields.len();
+    let wanted = defined.fields.len();
     let noun = if count == 1 { "attribute" } else { "attributes" };
     let detail = match known
         .types()
         .zip(defined.types())
         .zip(1..)
-        .find(|((own, ty), _)| own.oid() != ty.oid())
+        .find(|((returned_type, ty), _)| returned_type.oid() != ty.oid())
     {
         _ if count != wanted => {
             format!("Returned row contains {count} {noun}, but query expects {wanted}.")
         }
-        Some(((own, ty), at)) => {
-            format!("Returned type {own} at ordinal position {at}, but query expects {ty}.")
+        Some(((returned_type, ty), at)) => {
+            format!(
+                "Returned type {returned_type} at ordinal position {at}, but query expects {ty}."
+            )
         }
         None => return Ok(()),
     };
@@ -290,7 +314,7 @@ fn hook_of(call: &SetCall) -> Option<BindHook> {
 pub(super) fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
     match call.args.len() {
         2.. if call.name.name().text == "unnest"
-            && call.name.schema().is_none_or(|own| own.text == "pg_catalog") =>
+            && call.name.schema().is_none_or(|schema| schema.text == "pg_catalog") =>
         {
             let one = |arg: &_| FunctionCall {
                 args: vec![Clone::clone(arg)],
@@ -316,16 +340,19 @@ fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>, is_whole: bool) -> bo
         let DataType::Row(ty) = fields[at].ty.clone() else { continue };
         let record = Box::new(exprs[at].clone());
         // The fields without a name are newer than a stored text, and come last. Only a whole row needs them.
-        let count =
-            ty.fields.iter().take_while(|own| is_whole || ty.oid == 0 || !own.0.is_empty()).count();
+        let count = ty
+            .fields
+            .iter()
+            .take_while(|field| is_whole || ty.oid == 0 || !field.0.is_empty())
+            .count();
         exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }));
         let of_row = fields[at].collation.clone();
         fields.splice(
             at..=at,
-            ty.fields[..count].iter().enumerate().map(|(at, (name, own))| Field {
+            ty.fields[..count].iter().enumerate().map(|(at, (name, field_type))| Field {
                 rules: ty.rules_at(at),
                 collation: super::collation::of_field(&of_row, at),
-                ..plain(name, own.clone())
+                ..plain(name, field_type.clone())
             }),
         );
         is_changed = true;

@@ -92,16 +92,19 @@ impl Binder<'_> {
         alias: Option<&Name>,
         first: usize,
     ) -> Scope {
+        // The names are those of the outermost view, or else of the table.
         let outermost = self.target.views.first();
-        let (relation, name) = match outermost.map(|own| &own.view).or(self.target.instead.as_ref())
-        {
-            Some(view) => (Relation::UserView(Rc::clone(view)), &view.name),
-            None => (Relation::Table(Rc::clone(table)), &table.name),
-        };
-        let name = self.target.former.as_ref().map_or(name, |own| &own.name.name().text);
+        let (relation, name) =
+            match outermost.map(|target_view| &target_view.view).or(self.target.instead.as_ref()) {
+                Some(view) => (Relation::UserView(Rc::clone(view)), &view.name),
+                None => (Relation::Table(Rc::clone(table)), &table.name),
+            };
+        let name = self.target.former.as_ref().map_or(name, |former| &former.name.name().text);
         let mut scope =
             relation_scope(&relation, alias.map_or(name, |alias| &alias.text), alias.is_none());
         super::from::shift(&mut scope, first);
+
+        // A table without columns still needs an entry that identifies it.
         if scope.columns.is_empty() && matches!(relation, Relation::Table(_)) {
             let entry = ScopeColumn::of_empty(alias.map_or(name, |alias| &alias.text));
             scope.columns.push(ScopeColumn {
@@ -110,10 +113,12 @@ impl Binder<'_> {
                 ..entry
             });
         }
+
+        // Map each column of the view to a column of the table, or to a computed value.
         for (column, mut value) in scope
             .columns
             .iter_mut()
-            .zip(outermost.map(|own| own.values.clone()).unwrap_or_default())
+            .zip(outermost.map(|target_view| target_view.values.clone()).unwrap_or_default())
         {
             if let Expr::Column(at) = value {
                 column.rules = table.columns[at].rules;
@@ -152,13 +157,13 @@ impl TargetPart {
     /// Returns the position of a column in the relation that the statement names.
     pub(super) fn position(&self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
         let (at, relation) = match self.views.first() {
-            Some(own) => (
-                own.view.columns.iter().position(|column| column.name == name.text),
-                &own.view.name,
+            Some(target_view) => (
+                target_view.view.columns.iter().position(|column| column.name == name.text),
+                &target_view.view.name,
             ),
             None => (table.ordinal(&name.text), &table.name),
         };
-        let former = self.former.as_ref().and_then(|own| own.positions.as_ref());
+        let former = self.former.as_ref().and_then(|former| former.positions.as_ref());
         former.map_or(at, |all| all.get(&name.text).copied()).ok_or_else(|| {
             let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
             SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position)
@@ -167,8 +172,8 @@ impl TargetPart {
 
     /// Returns the table's ordinal for such a position. Fails with 0A000 for a computed column. `verb` is for the message.
     pub(super) fn ordinal(&self, position: usize, verb: &str) -> Result<usize, SqlError> {
-        self.views
-            .iter()
-            .try_fold(position, |at, own| own.below[at].ok_or_else(|| own.not_updatable(at, verb)))
+        self.views.iter().try_fold(position, |at, target_view| {
+            target_view.below[at].ok_or_else(|| target_view.not_updatable(at, verb))
+        })
     }
 }

@@ -35,6 +35,8 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
+
+        // The fields of the row type become the columns in scope.
         let field = |(at, (name, ty)): (usize, (String, DataType))| Field {
             name,
             ty,
@@ -46,6 +48,8 @@ impl Binder<'_> {
         let mut fields: Vec<_> = row.fields.iter().cloned().enumerate().map(field).collect();
         rename(&mut fields, renamed, alias)?;
         self.level().scope = derived(alias, &fields);
+
+        // Unnest the array, and project each row to its fields.
         let calls = vec![SetCall {
             function: Some(FunctionId(unnest.function.oid)),
             args: vec![rows.expr],

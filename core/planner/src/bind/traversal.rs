@@ -24,9 +24,13 @@ use shardforge_value::types::record::RowType;
 
 /// Returns the columns that the clauses append: the name, its kind in messages, and the position of its clause.
 pub(super) fn appended(cte: &Cte) -> Vec<(&Name, &'static str, u32)> {
-    let search = cte.search.iter().map(|own| (&own.sequence, "search sequence", own.word.position));
-    let cycle = cte.cycle.iter().flat_map(|own| {
-        [(&own.mark, "cycle mark", own.word.position), (&own.path, "cycle path", own.word.position)]
+    let search =
+        cte.search.iter().map(|search| (&search.sequence, "search sequence", search.word.position));
+    let cycle = cte.cycle.iter().flat_map(|cycle| {
+        [
+            (&cycle.mark, "cycle mark", cycle.word.position),
+            (&cycle.path, "cycle path", cycle.word.position),
+        ]
     });
     search.chain(cycle).collect()
 }
@@ -39,6 +43,8 @@ pub(super) fn passing_on(cte: &Cte, term: &SetBody) -> Result<SetBody, SqlError>
         body = &mut query.body;
     }
     let SetBody::Select(select) = body else { return Err(no_select("right")) };
+
+    // Find the name under which FROM refers to the recursive query.
     let mut open = Vec::from_iter(&select.from);
     let table = loop {
         match open.pop() {
@@ -58,6 +64,8 @@ pub(super) fn passing_on(cte: &Cte, term: &SetBody) -> Result<SetBody, SqlError>
             }
         }
     };
+
+    // Select the appended columns of that reference.
     for (name, ..) in appended(cte) {
         select.items.push(SelectItem::Expr {
             expr: ast::Expr::column(vec![table.clone(), name.clone()]),
@@ -85,8 +93,10 @@ impl Binder<'_> {
         let BoundQuery { mut plan, mut fields } = term;
         let mut earlier = (width..)
             .zip(fields.split_off(width))
-            .map(|(at, own)| Typed::new(Expr::Column(at), own.ty, 0));
+            .map(|(at, field)| Typed::new(Expr::Column(at), field.ty, 0));
         let mut values = Vec::new();
+
+        // SEARCH: the sequence is the depth with the key for BREADTH FIRST, and the path of keys for DEPTH FIRST.
         if let Some(search) = &cte.search {
             let mut key = key(&search.columns, &fields, &search.word)?;
             values.push(if search.is_breadth_first {
@@ -104,11 +114,15 @@ impl Binder<'_> {
                 self.extended_path(earlier.next(), row(key))?
             });
         }
+
+        // CYCLE: mark a row whose key is already in its path. The recursion does not continue from a marked row.
         if let Some(cycle) = &cte.cycle {
             let key = row(key(&cycle.columns, &fields, &cycle.word)?);
             let marks = vec![self.expr(&cycle.values[0])?, self.expr(&cycle.values[1])?];
             let (marks, ty) = self.unify("CYCLE", marks)?;
-            let (last, path, mut mark) = (earlier.next(), earlier.next(), marks[1].clone());
+            let last = earlier.next();
+            let path = earlier.next();
+            let mut mark = marks[1].clone();
             if let (Some(last), Some(path)) = (last, &path) {
                 let closed = Typed::new(marks[0].clone(), ty.clone(), 0);
                 plan =
@@ -117,7 +131,8 @@ impl Binder<'_> {
                     self.key_rule(&key.collation, &value.ty, KeyUse::Equality)
                         .map(|rule| Box::new(rule.key(value.expr.clone())))
                 };
-                let (left, array) = (keyed(&key)?, keyed(path)?);
+                let left = keyed(&key)?;
+                let array = keyed(path)?;
                 let branches = vec![(
                     Expr::AnyAll { op: CompareOp::Eq, left, array, all: false },
                     marks[0].clone(),
@@ -126,6 +141,8 @@ impl Binder<'_> {
             }
             values.extend([Typed::new(mark, ty, 0), self.extended_path(path, key)?]);
         }
+
+        // Append the new values to the columns of the query.
         check_names(cte, &fields)?;
         let mut exprs = Vec::from_iter((0..width).map(Expr::Column));
         for ((name, ..), value) in appended(cte).into_iter().zip(values) {
@@ -160,7 +177,7 @@ impl Binder<'_> {
 fn key(names: &[Name], fields: &[Field], word: &Name) -> Result<Vec<(String, Typed)>, SqlError> {
     let column = |(number, name): (usize, &Name)| {
         budget::search(fields.len());
-        let (state, problem) = match fields.iter().position(|own| own.name == name.text) {
+        let (state, problem) = match fields.iter().position(|field| field.name == name.text) {
             None => (sqlstate::SYNTAX_ERROR, "not in WITH query column list"),
             Some(_) if names[..number].contains(name) => {
                 (sqlstate::DUPLICATE_COLUMN, "specified more than once")
@@ -179,7 +196,7 @@ fn key(names: &[Name], fields: &[Field], word: &Name) -> Result<Vec<(String, Typ
 }
 
 fn row(values: Vec<(String, Typed)>) -> Typed {
-    let collation = of_fields(values.iter().map(|own| own.1.collation.clone()));
+    let collation = of_fields(values.iter().map(|entry| entry.1.collation.clone()));
     let (fields, items) =
         values.into_iter().map(|(name, value)| ((name, value.ty), value.expr)).unzip();
     let ty = Arc::new(RowType::new(fields));
@@ -191,7 +208,7 @@ fn row(values: Vec<(String, Typed)>) -> Typed {
 fn check_names(cte: &Cte, fields: &[Field]) -> Result<(), SqlError> {
     let all = appended(cte);
     for (at, (name, kind, position)) in all.iter().enumerate() {
-        let message = if fields.iter().any(|own| own.name == name.text) {
+        let message = if fields.iter().any(|field| field.name == name.text) {
             format!("{kind} column name \"{name}\" already used in WITH query column list")
         } else if let Some((_, other, _)) = all[at + 1..].iter().find(|later| later.0 == *name) {
             format!("{kind} column name and {other} column name are the same")

@@ -30,6 +30,8 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         )
         .at(name.position)),
     };
+
+    // Try the row types of the system views, and then the built-in types.
     if let Some(view) = catalog_view(name, names).filter(|_| name.modifiers.is_empty()) {
         return Ok(if name.array { DataType::array_of(view.row_type()) } else { view.row_type() });
     } else if schema == Some("pg_catalog") {
@@ -44,18 +46,22 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
             .map(Ok),
         // An earlier schema hides the system view with this name.
         None if system_views::view("pg_catalog", text).is_some() => None,
-        None => Some(existing()).filter(|own| !own.iter().any(|ty| is_hidden(ty, names))),
+        None => Some(existing()).filter(|result| !result.iter().any(|ty| is_hidden(ty, names))),
     };
     let built_in = match built_in {
-        Some(own) if own.is_ok() || super::reserved::is_reserved_type(text) => {
-            return own;
+        Some(result) if result.is_ok() || super::reserved::is_reserved_type(text) => {
+            return result;
         }
         other => other,
     };
+
+    // Otherwise look for a user-defined type, and check the privilege on its schema.
     let found = names.user_type(schema, text).or_else(|| defined(&name.name, names));
     if let (Some(ty), Some(scope)) = (&found, names.scope()) {
-        let own = scope.user_type(&name.name).map(|known| known.descriptor.definition.oid);
-        if let Some(schema) = own.or(ty.user_oid()).and_then(|oid| scope.catalog.schema_of(oid)) {
+        let declared_oid = scope.user_type(&name.name).map(|known| known.descriptor.definition.oid);
+        if let Some(schema) =
+            declared_oid.or(ty.user_oid()).and_then(|oid| scope.catalog.schema_of(oid))
+        {
             names.use_schema(schema).map_err(|error| error.at(name.position))?;
         }
     }
@@ -92,7 +98,7 @@ fn catalog_view(
 ) -> Option<&'static system_views::SystemRelation> {
     let view = system_views::view("pg_catalog", &name.name.name().text)?;
     let is_found = match name.name.schema() {
-        Some(own) => own.text == "pg_catalog",
+        Some(schema) => schema.text == "pg_catalog",
         None => names.scope().is_none_or(|scope| !scope.hides_system_type(view.name)),
     };
     is_found.then_some(view)
@@ -103,7 +109,7 @@ fn defined(name: &ObjectName, names: &dyn Names) -> Option<DataType> {
     let scope = names.scope()?;
     let first =
         scope.type_schema(scope.path, &name.name().text).filter(|_| name.schema().is_none());
-    let is_first = |ty: &DataType| matches!(ty, DataType::Row(row) if first.is_none_or(|own| own == row.schema));
+    let is_first = |ty: &DataType| matches!(ty, DataType::Row(row) if first.is_none_or(|first_schema| first_schema == row.schema));
     scope
         .user_type(name)
         .map(|known| known.ty.clone())
@@ -145,7 +151,8 @@ pub(super) fn common<'a>(
     types: impl Iterator<Item = &'a DataType>,
 ) -> Result<DataType, (DataType, DataType)> {
     let mut chosen: Option<DataType> = None;
-    let (mut same, mut literals) = (true, false);
+    let mut same = true;
+    let mut literals = false;
     for ty in types {
         if *ty == DataType::Unknown {
             literals = true;
@@ -162,9 +169,11 @@ pub(super) fn common<'a>(
         if current.oid() == ty.oid() {
             continue;
         }
+        // All types must be in one category.
         if current.category() != ty.category() {
             return Err((current.clone(), ty.clone()));
         }
+        // Switch to the new type if only that direction is an implicit cast, unless the chosen type is preferred.
         let implicit = CastContext::Implicit;
         if !current.is_preferred()
             && can_cast(current, ty, implicit)
@@ -203,7 +212,7 @@ pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
         known.filter(|_| catalog_view(name, names).is_none()).map(|known| &known.descriptor);
     // The type of an extension has its place in the search path.
     let is_missing =
-        |ty: &DataType| names.scope().is_some_and(|own| !own.has_built_in(ty.oid(), None));
+        |ty: &DataType| names.scope().is_some_and(|scope| !scope.has_built_in(ty.oid(), None));
     let gives_way = || built_in(name).is_ok_and(|ty| is_missing(&ty) || is_hidden(&ty, names));
     if (known.is_none() || name.name.schema().is_none() && !gives_way())
         && let Some(rules) = built_in_rules(name)
@@ -221,10 +230,10 @@ pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
 
 /// Applies a precision or a domain to an expression of the base type.
 pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
-    if let Some(own) = rules.precision.filter(|own| *own != TimePrecision(6)) {
+    if let Some(precision) = rules.precision.filter(|precision| *precision != TimePrecision(6)) {
         expr = Expr::Call {
             function: FunctionId::ROUND_TIME,
-            args: vec![expr, Expr::constant(Datum::Int4(own.0.into()))],
+            args: vec![expr, Expr::constant(Datum::Int4(precision.0.into()))],
             ty: ty.clone(),
         };
     }
@@ -241,9 +250,8 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
 /// Applies the domains and precisions of the fields within a type to an expression.
 pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
     // A range does not contain its type.
-    let marker = if let DataType::Range(own) = ty { own.identity().oid } else { oid::RECORD };
-    let is_marker =
-        |first: &Expr| matches!(first, Expr::Const(Datum::Oid(own), _) if *own == marker);
+    let marker = if let DataType::Range(range) = ty { range.identity().oid } else { oid::RECORD };
+    let is_marker = |first: &Expr| matches!(first, Expr::Const(Datum::Oid(first_oid), _) if *first_oid == marker);
     if !ty.has_field_rules()
         || matches!(&expr, Expr::Call { function: FunctionId::CHECK_DOMAIN, args, .. } if is_marker(&args[0]))
     {

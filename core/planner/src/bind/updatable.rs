@@ -44,35 +44,40 @@ impl Binder<'_> {
         reads: bool,
     ) -> Result<Rc<TableDescriptor>, SqlError> {
         let mut target = TargetPart { oid: view.oid, ..TargetPart::default() };
-        let (mut levels, mut cascades) = (Vec::new(), false);
+        let mut levels = Vec::new();
+        let mut cascades = false;
+
+        // Descend through the views to a table, or to a view with an INSTEAD OF trigger.
         let table = loop {
             if view.settings.replaces(event) {
                 break Rc::new(view_as_table(target.instead.insert(view), self.names)?);
             }
-            let own = self
+            let selection = self
                 .view_selection(&view, event, reads)?
                 .map_err(|reason| refused(&view, event, reason))?;
             let option = view.settings.option("check_option");
             cascades |= option == Some("cascaded");
-            let oid = own.relation.oid();
+            let oid = selection.relation.oid();
             levels.push((
                 Rc::clone(&view),
                 oid,
-                own.values,
-                own.filter,
+                selection.values,
+                selection.filter,
                 cascades || option.is_some(),
             ));
-            match own.relation {
+            match selection.relation {
                 Relation::UserView(below) => view = below,
                 Relation::Table(table) => break table,
                 _ => return Err(refused(&view, event, NOT_SINGLE)), // a system view or a sequence
             }
         };
         self.bind_indexes(&table)?;
+
+        // From the innermost view outwards, express the columns and conditions in terms of the table.
         for (view, relation, mut values, mut filter, is_checked) in levels.into_iter().rev() {
             let below = values
                 .iter()
-                .map(|own| if let Expr::Column(at) = own { Some(*at) } else { None })
+                .map(|value| if let Expr::Column(at) = value { Some(*at) } else { None })
                 .collect();
             if let Some(inner) = target.views.last() {
                 values
@@ -86,6 +91,7 @@ impl Binder<'_> {
             }
             target.conditions.extend(condition);
             target.filter = both(target.filter, filter);
+            // A security barrier guards its own conditions and those of the views below it.
             if let Some(all) =
                 target.filter.as_mut().filter(|_| view.settings.is_on("security_barrier"))
             {
@@ -122,10 +128,11 @@ impl Binder<'_> {
         let selection =
             self.within_view(view, |binder, query| binder.selection(query, event, reads))?;
         let assigns = event & (TriggerKind::INSERT | TriggerKind::UPDATE) != 0;
-        Ok(selection.and_then(|own| {
-            match assigns && !own.values.iter().any(|value| matches!(value, Expr::Column(_))) {
+        Ok(selection.and_then(|selection| {
+            match assigns && !selection.values.iter().any(|value| matches!(value, Expr::Column(_)))
+            {
                 true => Err("that have no updatable columns"),
-                false => Ok(own),
+                false => Ok(selection),
             }
         }))
     }
@@ -136,6 +143,7 @@ impl Binder<'_> {
         event: u8,
         reads: bool,
     ) -> Result<Updatable<ViewSelection>, SqlError> {
+        // The query must be a plain SELECT from one item.
         let select = match plain_select(query) {
             Ok(select) => select,
             Err(reason) => return Ok(Err(reason)),
@@ -143,16 +151,21 @@ impl Binder<'_> {
         let Some(below) = self.only_item(&select.from, event, reads)? else {
             return Ok(Err(NOT_SINGLE));
         };
+
+        // Bind WHERE and the select list.
         self.level().has_from = true;
         self.name_windows(&select.windows)?;
         let mut filter = self.where_clause(select.filter.as_ref())?;
-        let (items, mut values) = (self.items(&select.items, Clause::Select)?, Vec::new());
+        let items = self.items(&select.items, Clause::Select)?;
+        let mut values = Vec::new();
         let mut fields = items.fields;
         for (value, field) in items.values.into_iter().zip(&mut fields) {
             let value = self.decided(value)?;
             field.ty = value.ty;
             values.push(value.expr);
         }
+
+        // Refuse computations over several rows. Otherwise express the result in terms of the relation below.
         let level = self.level();
         Ok(match () {
             () if level.groups() => Err("that return aggregate functions"),
@@ -185,24 +198,25 @@ impl Binder<'_> {
         if let [TableRef::Query { query, alias: Some(alias), .. }] = from
             && !alias.columns.is_empty()
         {
-            let (Ok(mut own), _) = self.nested(|binder| binder.selection(query, event, reads))?
+            let (Ok(mut selection), _) =
+                self.nested(|binder| binder.selection(query, event, reads))?
             else {
                 return Ok(None);
             };
-            rename(&mut own.fields, &alias.columns, &alias.name.text)?;
-            self.level().scope = derived(&alias.name.text, &own.fields);
-            return Ok(Some(own));
+            rename(&mut selection.fields, &alias.columns, &alias.name.text)?;
+            self.level().scope = derived(&alias.name.text, &selection.fields);
+            return Ok(Some(selection));
         }
         let [TableRef::Table { name, only: is_only, .. }] = from else { return Ok(None) };
         let Some((_, table)) = self.view_table(name) else { return Ok(None) };
         let (mut relation, mut scope) = self.former_scope(&table)?;
-        if let Relation::Table(own) = &mut relation
+        if let Relation::Table(target_table) = &mut relation
             && !is_only
             && event != TriggerKind::INSERT
-            && let Some(family) = self.family(own)?
+            && let Some(family) = self.family(target_table)?
         {
             scope.add_family(&family, &table.name);
-            *own = family;
+            *target_table = family;
         }
         let filter = match &relation {
             Relation::Table(table) if table.materialized.is_none() => {
@@ -212,7 +226,7 @@ impl Binder<'_> {
             _ => return Ok(None),
         };
         // A column without a number needs no privilege.
-        scope.columns.iter_mut().filter(|_| !reads).for_each(|own| own.attnum = 0);
+        scope.columns.iter_mut().filter(|_| !reads).for_each(|column| column.attnum = 0);
         let values = (0..scope.columns.len()).map(Expr::Column).collect();
         self.level().scope = scope;
         Ok(Some(ViewSelection { relation, fields: Vec::new(), values, filter }))
@@ -221,13 +235,13 @@ impl Binder<'_> {
 
 fn plain_select(query: &Query) -> Updatable<&Select> {
     match &query.body {
-        SetBody::Select(own) if own.distinct != Distinct::No => Err("containing DISTINCT"),
-        SetBody::Select(own) if !own.group_by.is_empty() => Err("containing GROUP BY"),
-        SetBody::Select(own) if own.having.is_some() => Err("containing HAVING"),
+        SetBody::Select(select) if select.distinct != Distinct::No => Err("containing DISTINCT"),
+        SetBody::Select(select) if !select.group_by.is_empty() => Err("containing GROUP BY"),
+        SetBody::Select(select) if select.having.is_some() => Err("containing HAVING"),
         SetBody::Operation(_) => Err("containing UNION, INTERSECT, or EXCEPT"),
         _ if !query.with.is_empty() => Err("containing WITH"),
         _ if query.limit.is_some() || query.offset.is_some() => Err("containing LIMIT or OFFSET"),
-        SetBody::Select(own) => Ok(own),
+        SetBody::Select(select) => Ok(select),
         SetBody::Query(inner) => plain_select(inner),
         SetBody::Values(_) | SetBody::Change(_) => Err(NOT_SINGLE),
     }
@@ -273,7 +287,8 @@ pub fn view_as_table(
     names: &dyn Names,
 ) -> Result<TableDescriptor, SqlError> {
     // A binder of its own adds no requirements to a statement.
-    let (mut table, mut binder) = (view.as_table(), Binder::new(names, &[]));
+    let mut table = view.as_table();
+    let mut binder = Binder::new(names, &[]);
     budget::bounded(|| {
         let fields = binder.within_view(view, |binder, query| binder.query(query, None))?.fields;
         for (at, (column, field)) in table.columns.iter_mut().zip(fields).enumerate() {

@@ -108,7 +108,9 @@ pub fn view_query(
     is_policy: bool,
     definer: Definer<'_>,
 ) -> Result<ViewQuery, SqlError> {
-    let (parsed, names) = (shardforge_parser::parse_query(text)?, definer.names);
+    // Bind the query, and record the objects that it mentions.
+    let parsed = shardforge_parser::parse_query(text)?;
+    let names = definer.names;
     let mut binder = Binder::new(names, &[]);
     binder.views.mentions = Some(Mentions::default());
     binder.resolver = NameResolver::New { resolved: Box::default(), definer, has_table: is_policy };
@@ -117,13 +119,18 @@ pub fn view_query(
         let message = "there is no parameter $1";
         return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
     }
+
+    // Store the text with its resolved names and the positions of its tables.
     let Mentions { tables, columns, fields: mut uses, keyed } =
         take(&mut binder.views.mentions).unwrap_or_default();
     let (mentions, tables): (Vec<_>, Vec<_>) = tables.into_values().unzip();
     let mut query = StoredSql::from(text);
     binder.resolver.finish(&mut query);
     let ends = shardforge_parser::table_ends(text, &mentions)?.into_iter().enumerate();
-    query.resolved.tables = mentions.iter().map(|own| own.name.position()).zip(ends).collect();
+    query.resolved.tables =
+        mentions.iter().map(|mention| mention.name.position()).zip(ends).collect();
+
+    // List the dependencies: resolved objects, primary keys that GROUP BY relies on, tables and columns.
     let whole = |oid| ViewUse { oid, column: None };
     uses.extend(query.uses().map(whole));
     for oid in keyed {
@@ -148,8 +155,12 @@ pub fn view_query(
 pub fn renames_columns(view: &ViewDescriptor, names: &dyn Names) -> bool {
     let bound = Binder::new(names, &[])
         .within_view(&Rc::new(view.clone()), |binder, query| binder.query(query, None));
-    bound.is_ok_and(|own| {
-        own.fields.iter().zip(&view.columns).any(|(field, column)| field.name != column.name)
+    bound.is_ok_and(|bound_query| {
+        bound_query
+            .fields
+            .iter()
+            .zip(&view.columns)
+            .any(|(field, column)| field.name != column.name)
     })
 }
 
@@ -163,7 +174,7 @@ pub fn named_columns(
     view: &ViewDescriptor,
     names: &dyn Names,
 ) -> Result<BTreeSet<(u32, i16)>, SqlError> {
-    mentions_of(view, names).map(|own| own.columns)
+    mentions_of(view, names).map(|mentions| mentions.columns)
 }
 
 /// Returns the OIDs of the tables on whose primary keys a GROUP BY of a view relies.
@@ -172,12 +183,12 @@ pub fn named_columns(
 ///
 /// Those of the query.
 pub fn keyed_tables(view: &ViewDescriptor, names: &dyn Names) -> Result<BTreeSet<u32>, SqlError> {
-    mentions_of(view, names).map(|own| own.keyed)
+    mentions_of(view, names).map(|mentions| mentions.keyed)
 }
 
 fn mentions_of(view: &ViewDescriptor, names: &dyn Names) -> Result<Mentions, SqlError> {
-    let (query, mut binder) =
-        (shardforge_parser::parse_query(&view.query.text)?, Binder::new(names, &[]));
+    let query = shardforge_parser::parse_query(&view.query.text)?;
+    let mut binder = Binder::new(names, &[]);
     binder.views.within = Some(Rc::new(view.clone()));
     binder.views.mentions = Some(Mentions::default());
     binder.resolver = NameResolver::of(&view.query);
@@ -197,13 +208,14 @@ impl Binder<'_> {
             let message = "the views of the statement are too complex";
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
-        let (resolver, query) =
-            (NameResolver::of(&view.query), shardforge_parser::parse_query(&view.query.text)?);
+        let resolver = NameResolver::of(&view.query);
+        let query = shardforge_parser::parse_query(&view.query.text)?;
 
         // The query cannot read names of the statement around it.
-        let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));
-        let (within, mentions) =
-            (self.views.within.replace(Rc::clone(view)), take(&mut self.views.mentions));
+        let levels = take(&mut self.levels);
+        let ctes = take(&mut self.visible_ctes);
+        let within = self.views.within.replace(Rc::clone(view));
+        let mentions = take(&mut self.views.mentions);
         let resolver = replace(&mut self.resolver, resolver);
         self.views.depth += 1;
         let bound = self.nested(|binder| bind(binder, &query));
@@ -229,7 +241,7 @@ impl Binder<'_> {
             .columns
             .iter_mut()
             .zip(&bound.fields)
-            .for_each(|(own, field)| own.rules = field.rules);
+            .for_each(|(column, field)| column.rules = field.rules);
         if view.settings.is_on("security_barrier") {
             bound.plan = bound.plan.behind_barrier();
         }
@@ -239,7 +251,7 @@ impl Binder<'_> {
             _ if ty.is_string() => oid::TEXT,
             _ if ty.names_objects() => oid::OID,
             oid::CIDR => oid::INET,
-            own => own,
+            type_oid => type_oid,
         };
         let types = bound.fields.iter().map(|field| family(&field.ty));
         if !types.eq(view.columns.iter().map(|column| family(&column.ty))) {
@@ -359,7 +371,7 @@ impl Binder<'_> {
             ids.iter().for_each(|id| self.views.note_field(row.oid, *id));
         }
         let names: Vec<_> =
-            match self.resolver.resolved().and_then(|own| own.former_columns(row.oid)) {
+            match self.resolver.resolved().and_then(|resolved| resolved.former_columns(row.oid)) {
                 Some(mut former) => ids.iter().map(|id| former.remove(id).cloned()).collect(),
                 None => row.fields.iter().map(|(name, _)| Some(name.clone())).collect(),
             };
@@ -380,11 +392,11 @@ impl Binder<'_> {
             value.expr = row.clone();
         }
         if let (Some(mentions), Some(earlier)) = (&mut self.views.mentions, earlier) {
-            let mut own = std::mem::replace(&mut mentions.columns, earlier);
+            let mut operand_columns = std::mem::replace(&mut mentions.columns, earlier);
             if let Ok(Typed { expr: Expr::Row { ty, is_whole: true, .. }, .. }) = &value {
-                own.retain(|(table, _)| *table != ty.oid);
+                operand_columns.retain(|(table, _)| *table != ty.oid);
             }
-            mentions.columns.extend(own);
+            mentions.columns.extend(operand_columns);
         }
         value
     }

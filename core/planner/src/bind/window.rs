@@ -100,6 +100,7 @@ impl Binder<'_> {
         mut args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        // Bind the window and FILTER.
         check_window_clauses(call, chosen.function, position)?;
         let window = self.resolved_window(over)?;
         let (partition, order, frame) =
@@ -107,6 +108,8 @@ impl Binder<'_> {
         let filter = self.within_call(false, true, |binder| {
             call.filter.as_ref().map(|filter| binder.condition(filter, "FILTER")).transpose()
         })?;
+
+        // The function is an aggregate or a window function.
         let (function, args, ty) = match chosen.function.implementation {
             Implementation::Aggregate(kind) => {
                 let (resolved, args) = self.aggregate_call(kind, chosen, args)?;
@@ -137,6 +140,8 @@ impl Binder<'_> {
         // Each volatile call has its own value, unless ORDER BY repeats an item of the select list.
         let is_own = self.level().clause != Clause::OrderBy
             && bound.call.exprs_mut().any(|expr| expr.is_volatile());
+
+        // Equal calls share one result column.
         let windows = &mut self.level().windows;
         let at = windows.iter().position(|known| !is_own && *known == bound).unwrap_or_else(|| {
             windows.push(bound);
@@ -235,7 +240,8 @@ impl Binder<'_> {
                 partition.push(key);
             }
         }
-        let (mut order, mut ty) = (Vec::with_capacity(window.order_by.len()), DataType::Unknown);
+        let mut order = Vec::with_capacity(window.order_by.len());
+        let mut ty = DataType::Unknown;
         for item in &window.order_by {
             let key = self.clause_key(&item.expr, KeyUse::Order)?;
             ty = key.ty;
@@ -327,7 +333,10 @@ impl Binder<'_> {
         ty: Option<&DataType>,
         word: &str,
     ) -> Result<Expr, SqlError> {
-        let (from, position) = (offset.ty.clone(), offset.position);
+        let from = offset.ty.clone();
+        let position = offset.position;
+
+        // Without a key type, the offset counts rows or groups.
         let Some(ty) = ty else {
             let value = self.try_coerce(offset, &DataType::Int8, CastContext::Assignment)?;
             return value.map(|value| value.expr).ok_or_else(|| {
@@ -336,6 +345,8 @@ impl Binder<'_> {
                 SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(position)
             });
         };
+
+        // For RANGE, the type of the sort key determines that of the offset.
         let what = "RANGE with offset PRECEDING/FOLLOWING is not supported for column type";
         let to = match ty {
             DataType::Int2 | DataType::Int4 | DataType::Int8 => DataType::Int8,
@@ -352,7 +363,8 @@ impl Binder<'_> {
         match self.try_coerce(offset, &to, CastContext::Implicit)? {
             Some(value) => Ok(value.expr),
             None => {
-                let (ty, from) = (ty.base_name(), from.base_name());
+                let ty = ty.base_name();
+                let from = from.base_name();
                 let message = format!("{what} {ty} and offset type {from}");
                 let hint = "Cast the offset value to an appropriate type.";
                 Err(unsupported(&message, position).hint(hint))

@@ -18,8 +18,12 @@ impl Binder<'_> {
     /// Binds the common table expressions of a query. If one of them reads values of outer rows, returns the number of
     /// the first. They are then computed again whenever the query runs.
     pub(super) fn with(&mut self, query: &Query) -> Result<Option<usize>, SqlError> {
-        let (first, mut depends) = (self.ctes.len(), false);
-        let (mut names, start) = (BTreeSet::new(), self.visible_ctes.len());
+        let first = self.ctes.len();
+        let mut depends = false;
+        let mut names = BTreeSet::new();
+        let start = self.visible_ctes.len();
+
+        // Check that the names are distinct. With RECURSIVE, all of them are visible from the start.
         for cte in &query.with {
             budget::step();
             if !names.insert(&cte.name.text) {
@@ -35,7 +39,8 @@ impl Binder<'_> {
             // Each of these reads the one after it.
             let mut open = vec![next];
             while let Some(&at) = open.last() {
-                let (cte, count) = (&query.with[at], self.ctes.len());
+                let cte = &query.with[at];
+                let count = self.ctes.len();
                 if cte.recursive && self.visible_ctes[start + at].state == CteState::Complete {
                     break;
                 }
@@ -48,10 +53,11 @@ impl Binder<'_> {
                     }
                     Err(error) => error,
                 };
+                // If the query failed because it reads a later one, undo its binding and bind that one first.
                 budget::search(query.with.len());
                 let mut entries = self.visible_ctes[start..].iter();
                 let needed = entries
-                    .position(|own| own.state == CteState::Later { is_needed: true })
+                    .position(|entry| entry.state == CteState::Later { is_needed: true })
                     .ok_or(error)?;
                 if open.contains(&needed) {
                     let message = "mutual recursion between WITH items is not implemented";
@@ -76,6 +82,8 @@ impl Binder<'_> {
         if cte.recursive {
             self.visible_ctes[place] = entry.clone();
         }
+
+        // Bind the body: a change of rows, a recursive query or a plain one.
         let (mut bound, captures) = if let SetBody::Change(_) = cte.query.body {
             (self.changing(cte, number)?, Vec::new())
         } else if cte.recursive {
@@ -83,6 +91,8 @@ impl Binder<'_> {
         } else {
             self.nested(|binder| binder.query(&cte.query, None))?
         };
+
+        // SEARCH and CYCLE need a query that refers to itself.
         let is_read = cte.recursive
             && self.visible_ctes[place].state == CteState::SecondTerm { is_read: true };
         if !is_read && !traversal::appended(cte).is_empty() {
@@ -105,6 +115,8 @@ impl Binder<'_> {
         } else {
             bound.plan
         };
+
+        // Make the finished query visible with its columns.
         let entry = CteEntry { fields: bound.fields, state: CteState::Complete, ..entry };
         if cte.recursive {
             self.visible_ctes[place] = entry;
@@ -149,11 +161,15 @@ impl Binder<'_> {
     ) -> Result<BoundQuery, SqlError> {
         let query = &cte.query;
         let number = self.visible_ctes[place].number;
+
+        // Bind the first term. It determines the columns, including those of SEARCH and CYCLE.
         self.visible_ctes[place].state = CteState::FirstTerm;
         let depends = self.with(query)?;
         let mut left = self.set_body(&operation.left, None)?;
         rename(&mut left.fields, &cte.columns, &cte.name.text)?;
-        let (width, appended, mut term) = (left.fields.len(), traversal::appended(cte).len(), None);
+        let width = left.fields.len();
+        let appended = traversal::appended(cte).len();
+        let mut term = None;
         if 0 < appended {
             if let SetBody::Operation(_) = operation.left {
                 return Err(traversal::no_select("left"));
@@ -161,12 +177,16 @@ impl Binder<'_> {
             left = self.traversed(cte, left, width)?;
             term = Some(traversal::passing_on(cte, &operation.right)?);
         }
+
+        // Bind the second term, which may read these columns.
         let entry = &mut self.visible_ctes[place];
         entry.appended = appended;
         entry.fields.clone_from(&left.fields);
         entry.state = CteState::SecondTerm { is_read: false };
         self.is_side = true;
         let right = self.set_body(term.as_ref().unwrap_or(&operation.right), None)?;
+
+        // Without a recursive reference, this is an ordinary UNION.
         let is_read = self.visible_ctes[place].state == CteState::SecondTerm { is_read: true };
         if !is_read {
             let bound = self.combine(operation, left, right)?;
@@ -181,7 +201,7 @@ impl Binder<'_> {
         )?;
         // Another column may have taken its rules from one that loses them.
         if left.fields.iter().zip(&right.fields).any(|(first, next)| first.rules != next.rules) {
-            left.fields.iter_mut().for_each(|own| own.rules = Default::default());
+            left.fields.iter_mut().for_each(|field| field.rules = Default::default());
         }
         let mut step = self.second_term(cte, &left.fields, right)?;
         if 0 < appended {
@@ -189,8 +209,11 @@ impl Binder<'_> {
                 .traversed(cte, BoundQuery { plan: step, fields: left.fields.clone() }, width)?
                 .plan;
         }
+
+        // The WITH queries inside this one are computed again in each step.
         let ctes = number + 1..self.ctes.len();
-        let (first, step) = (Box::new(left.plan), Box::new(step));
+        let first = Box::new(left.plan);
+        let step = Box::new(step);
         let step = match ctes.is_empty() {
             true => step,
             false => Box::new(LogicalPlan::Renew { input: step, ctes }),
@@ -231,7 +254,8 @@ impl Binder<'_> {
     /// Lets the common table expressions from number `first` on be computed again whenever the query runs.
     pub(super) fn renewed(&self, bound: BoundQuery, first: Option<usize>) -> BoundQuery {
         let Some(first) = first else { return bound };
-        let (input, ctes) = (Box::new(bound.plan), first..self.ctes.len());
+        let input = Box::new(bound.plan);
+        let ctes = first..self.ctes.len();
         BoundQuery { plan: LogicalPlan::Renew { input, ctes }, ..bound }
     }
 
@@ -241,16 +265,21 @@ impl Binder<'_> {
         place: usize,
         position: u32,
     ) -> Result<LogicalPlan, SqlError> {
-        let CteEntry { name, number, fields, state, position: own, .. } = &self.visible_ctes[place];
-        let (number, width) = (*number, fields.len());
+        let CteEntry { name, number, fields, state, position: name_position, .. } =
+            &self.visible_ctes[place];
+        let number = *number;
+        let width = fields.len();
         let refused = |place: &str| {
             let message =
                 format!("recursive reference to query \"{name}\" must not appear {place}");
             Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(position))
         };
+
+        // The state of the binding decides whether the reference is allowed.
         match state {
             CteState::Complete
-                if width == 0 && self.changes.iter().any(|(own, _)| *own == number) =>
+                if width == 0
+                    && self.changes.iter().any(|(change_number, _)| *change_number == number) =>
             {
                 let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
                 return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
@@ -260,8 +289,9 @@ impl Binder<'_> {
                 let message = format!(
                     "recursive query \"{name}\" does not have the form non-recursive-term UNION [ALL] recursive-term"
                 );
-                return Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(*own));
+                return Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(*name_position));
             }
+            // Mark the later query as needed. `with` then binds it first and retries.
             CteState::Later { .. } => {
                 let error = refused("here");
                 self.visible_ctes[place].state = CteState::Later { is_needed: true };
@@ -277,6 +307,8 @@ impl Binder<'_> {
                 }
             }
         }
+
+        // This is the one recursive reference, which reads the working table.
         self.visible_ctes[place].state = CteState::SecondTerm { is_read: true };
         self.level().reads_work = true;
         Ok(LogicalPlan::Work { number, width })

@@ -77,6 +77,8 @@ impl<'a> Authority<'a> {
         if self.is_superuser() {
             return Ok(());
         }
+
+        // With an older catalog, check the snapshot and then the present privileges.
         if let Some(catalog) = &self.catalog.present {
             let now = Self { catalog, ..self };
             return self
@@ -91,9 +93,13 @@ impl<'a> Authority<'a> {
                 format!("must be owner of {word} {name}")
             }
             (Some(Secured { word, name, .. }), _) => format!("permission denied for {word} {name}"),
-            (None, _) if let Some((_, name)) = SECRET_VIEWS.iter().find(|(own, _)| *own == oid) => {
+            (None, _)
+                if let Some((_, name)) =
+                    SECRET_VIEWS.iter().find(|(view_oid, _)| *view_oid == oid) =>
+            {
                 format!("permission denied for {name}")
             }
+            // A built-in object without an entry may be read, executed and used by every role.
             (
                 None,
                 Operation::Whole(rights)
@@ -138,15 +144,20 @@ impl<'a> Authority<'a> {
         object: &Secured,
         pick: fn(&AclItem) -> Rights,
     ) -> bool {
-        let (roles, protection) =
-            (self.roles(Reach::Privileges), self.security().protections.get(&object.of));
+        let roles = self.roles(Reach::Privileges);
+        let protection = self.security().protections.get(&object.of);
         let (wanted, mut items) = match operation {
             Operation::Own => return roles.contains(&object.owner),
             Operation::Whole(wanted) => (wanted, Vec::new()),
             Operation::Column(wanted, column) => (wanted, object.list(protection, column)),
             Operation::AnyColumn(wanted) => (
                 wanted,
-                protection.iter().flat_map(|own| own.lists.values()).flatten().copied().collect(),
+                protection
+                    .iter()
+                    .flat_map(|protection| protection.lists.values())
+                    .flatten()
+                    .copied()
+                    .collect(),
             ),
         };
         items.extend(object.list(protection, 0));
@@ -195,7 +206,10 @@ impl<'a> Authority<'a> {
 
     /// The role, the roles that it is a member of, and PUBLIC. Empty for a dropped role.
     pub fn roles(self, reach: Reach) -> BTreeSet<u32> {
-        let (mut found, mut open) = (BTreeSet::new(), vec![self.role]);
+        let mut found = BTreeSet::new();
+        let mut open = vec![self.role];
+
+        // Follow the memberships that count for `reach`, visiting each role once.
         while let Some(oid) = open.pop() {
             if oid == privilege::EVERY_ROLE {
                 found.insert(oid);
@@ -216,12 +230,13 @@ impl<'a> Authority<'a> {
                     .map(|grant| grant.role)
                     .chain([privilege::EVERY_ROLE]),
             );
+            // The owner of the database is implicitly a member of `pg_database_owner`.
             if (reach != Reach::Privileges || !role.options.no_inherit)
                 && self
                     .catalog
                     .present()
                     .databases()
-                    .any(|own| (own.oid, own.owner) == (self.database, oid))
+                    .any(|database| (database.oid, database.owner) == (self.database, oid))
             {
                 open.push(DATABASE_OWNER);
             }
@@ -235,7 +250,7 @@ impl<'a> Authority<'a> {
             .security()
             .protections
             .get(&(self.database, table, None))
-            .filter(|own| own.row_security)?;
+            .filter(|protection| protection.row_security)?;
         // `authorize` would compare the policies of an earlier state, and so call this function again.
         let object = self.catalog.present().secured(self.database, table);
         let owns = |object: Secured| self.holds(Operation::Own, &object, |item| item.rights);

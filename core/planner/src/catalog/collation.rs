@@ -81,8 +81,9 @@ impl CollationDefinition {
 pub static BUILT_IN_COLLATIONS: LazyLock<BTreeMap<u32, (String, CollationDefinition)>> =
     LazyLock::new(|| {
         let entry = |name: &str, locale: &str, tag: Option<&str>| {
-            let (is_icu, locales, tag) =
-                (name.ends_with("-x-icu"), [locale; 2].map(String::from), tag.map(String::from));
+            let is_icu = name.ends_with("-x-icu");
+            let locales = [locale; 2].map(String::from);
+            let tag = tag.map(String::from);
             (name.to_owned(), CollationDefinition { is_icu, locales, tag, is_deterministic: true })
         };
         let plain = [
@@ -107,7 +108,7 @@ pub static BUILT_IN_COLLATIONS: LazyLock<BTreeMap<u32, (String, CollationDefinit
 
 fn listed(name: &str) -> Option<u32> {
     shardforge_base::budget::search(BUILT_IN_COLLATIONS.len());
-    BUILT_IN_COLLATIONS.iter().find(|(_, own)| own.0 == name).map(|(oid, _)| *oid)
+    BUILT_IN_COLLATIONS.iter().find(|(_, entry)| entry.0 == name).map(|(oid, _)| *oid)
 }
 
 /// Returns the built-in collation with a name. A region without its own collation has that of its language.
@@ -141,7 +142,7 @@ pub struct IndexCollation {
 impl IndexCollation {
     /// Whether this program could compute other entries. It then neither reads nor writes the index.
     pub fn is_stale(&self) -> bool {
-        self.version.as_ref().is_some_and(|own| own != COLLATOR_VERSION)
+        self.version.as_ref().is_some_and(|version| version != COLLATOR_VERSION)
     }
 
     /// Records that this program computes all entries.
@@ -183,13 +184,14 @@ impl IndexDescriptor {
 impl Catalog {
     /// Returns the default collation of a database, unless that is the order of bytes.
     pub fn default_collation(&self, database: u32) -> Option<&CollationDefinition> {
-        self.default_collations.get(&database).map(|own| &**own)
+        self.default_collations.get(&database).map(|collation| &**collation)
     }
 
     /// Whether only the letters of ASCII have a case in a collation. `None` stands for the default.
     pub fn has_ascii_case(&self, oid: Option<u32>) -> bool {
-        oid.and_then(|oid| self.collation(oid))
-            .is_some_and(|(_, own)| !own.is_icu && matches!(&*own.locales[1], "C" | "POSIX"))
+        oid.and_then(|oid| self.collation(oid)).is_some_and(|(_, definition)| {
+            !definition.is_icu && matches!(&*definition.locales[1], "C" | "POSIX")
+        })
     }
 
     /// Returns [`CollationDefinition::equality_rule`] for a collation. `None` stands for the default.
@@ -199,23 +201,26 @@ impl Catalog {
 
     /// Returns the name and the definition of a collation.
     pub fn collation(&self, oid: u32) -> Option<(&str, &CollationDefinition)> {
-        match self.routine(oid).map(|own| (&own.name, &own.form)) {
-            Some((name, RoutineForm::Collation(own))) => Some((name.as_str(), &**own)),
-            _ => BUILT_IN_COLLATIONS.get(&oid).map(|own| (own.0.as_str(), &own.1)),
+        match self.routine(oid).map(|routine| (&routine.name, &routine.form)) {
+            Some((name, RoutineForm::Collation(definition))) => {
+                Some((name.as_str(), &**definition))
+            }
+            _ => BUILT_IN_COLLATIONS.get(&oid).map(|entry| (entry.0.as_str(), &entry.1)),
         }
     }
 
     /// Returns the name of a collation for messages. `None` stands for the default.
     pub fn collation_name(&self, oid: Option<u32>) -> &str {
-        oid.and_then(|oid| self.collation(oid)).map_or("default", |own| own.0)
+        oid.and_then(|oid| self.collation(oid)).map_or("default", |collation| collation.0)
     }
 
     /// Returns the collation of a domain or of its arrays, unless it is the default.
     pub fn domain_collation(&self, domain: Option<u32>) -> Option<u32> {
-        let TypeShape::Domain(own) = &self.type_by_oid(domain?)?.descriptor.shape else {
+        let TypeShape::Domain(domain_definition) = &self.type_by_oid(domain?)?.descriptor.shape
+        else {
             return None;
         };
-        own.collation
+        domain_definition.collation
     }
 }
 
@@ -227,11 +232,12 @@ impl CatalogScope<'_> {
     /// 42704 if there is none.
     pub fn collation(self, name: &ObjectName) -> Result<u32, SqlError> {
         let built_in = Some(&*name.name().text)
-            .filter(|_| name.schema().is_none_or(|own| own.text == PG_CATALOG));
-        let own = || self.linguistic(RoutineKind::Collation, name).map(|own| own.oid);
+            .filter(|_| name.schema().is_none_or(|schema| schema.text == PG_CATALOG));
+        let user_defined =
+            || self.linguistic(RoutineKind::Collation, name).map(|routine| routine.oid);
         built_in
             .and_then(listed)
-            .or_else(own)
+            .or_else(user_defined)
             .or_else(|| built_in.and_then(built_in_collation))
             .ok_or_else(|| {
                 SqlError::new(
@@ -244,16 +250,19 @@ impl CatalogScope<'_> {
     /// Returns the name by which the session finds a collation.
     pub fn shown_collation(self, oid: u32) -> Option<String> {
         let (name, _) = self.catalog.collation(oid)?;
-        let Some(own) = self.catalog.routine(oid) else { return Some(quote_ident(name)) };
-        Some(self.shown_unless_hidden(own, |name| self.collation(name).ok()))
+        let Some(routine) = self.catalog.routine(oid) else { return Some(quote_ident(name)) };
+        Some(self.shown_unless_hidden(routine, |name| self.collation(name).ok()))
     }
 }
 
 impl TableDescriptor {
     /// Returns the OIDs of the collations of its columns and keys.
     pub fn collations(&self) -> impl Iterator<Item = u32> {
-        let keys = self.indexes.iter().chain(self.partitioning.iter().map(|own| &own.key));
-        let of_keys = keys.flat_map(|own| own.options.tuning.collations.values().copied());
-        self.columns.iter().filter_map(|own| own.tuning.collation).chain(of_keys)
+        let keys = self
+            .indexes
+            .iter()
+            .chain(self.partitioning.iter().map(|partitioning| &partitioning.key));
+        let of_keys = keys.flat_map(|index| index.options.tuning.collations.values().copied());
+        self.columns.iter().filter_map(|column| column.tuning.collation).chain(of_keys)
     }
 }

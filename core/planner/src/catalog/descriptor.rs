@@ -382,10 +382,12 @@ impl TableDescriptor {
         let large = self
             .columns
             .iter()
-            .filter(|own| own.ty.may_be_large())
+            .filter(|column| column.ty.may_be_large())
             .map(ColumnDescriptor::large_index);
-        let both =
-            self.indexes.iter().filter(|own| own.options.is_inverted && own.options.has_entries());
+        let both = self
+            .indexes
+            .iter()
+            .filter(|index| index.options.is_inverted && index.options.has_entries());
         self.indexes
             .iter()
             .map(|index| index.id)
@@ -404,9 +406,13 @@ impl TableDescriptor {
 
     /// Returns the OIDs and names of its constraints that are NOT VALID.
     pub fn unvalidated(&self) -> impl Iterator<Item = (u32, &str)> {
-        let checks = self.checks.iter().filter(|own| !own.valid).map(|own| (own.oid, &*own.name));
+        let checks =
+            self.checks.iter().filter(|check| !check.valid).map(|check| (check.oid, &*check.name));
         checks.chain(
-            self.foreign_keys.iter().filter(|own| !own.valid).map(|own| (own.oid, &*own.name)),
+            self.foreign_keys
+                .iter()
+                .filter(|foreign_key| !foreign_key.valid)
+                .map(|foreign_key| (foreign_key.oid, &*foreign_key.name)),
         )
     }
 
@@ -437,7 +443,7 @@ impl TableDescriptor {
     pub fn row_type(&self) -> Arc<RowType> {
         let fields =
             self.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect();
-        let rules = TypeRules::of_fields(self.columns.iter().map(|own| own.rules));
+        let rules = TypeRules::of_fields(self.columns.iter().map(|column| column.rules));
         Arc::new(RowType {
             rules,
             gaps: self.gaps.clone(),

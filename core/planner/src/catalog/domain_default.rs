@@ -8,9 +8,9 @@ use shardforge_value::types::precision::TimePrecision;
 
 /// Returns the default of a domain.
 pub fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<StoredSql> {
-    let own = &catalog.type_by_oid(rules.domain?)?.descriptor;
-    match &own.shape {
-        TypeShape::Domain(domain) if rules.domain == Some(own.definition.oid) => {
+    let descriptor = &catalog.type_by_oid(rules.domain?)?.descriptor;
+    match &descriptor.shape {
+        TypeShape::Domain(domain) if rules.domain == Some(descriptor.definition.oid) => {
             domain.default.clone()
         }
         _ => None,
@@ -41,10 +41,10 @@ impl Catalog {
     pub fn precision_of(&self, mut rules: TypeRules) -> Option<TimePrecision> {
         // A domain is based on an older one, so the chain ends.
         while let Some(oid) = rules.domain {
-            let TypeShape::Domain(own) = &self.type_by_oid(oid)?.descriptor.shape else {
+            let TypeShape::Domain(domain) = &self.type_by_oid(oid)?.descriptor.shape else {
                 return None;
             };
-            rules = own.rules;
+            rules = domain.rules;
         }
         rules.precision
     }

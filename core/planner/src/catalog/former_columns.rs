@@ -12,11 +12,11 @@ impl Catalog {
     /// Returns the ids and names of the columns of a table or view. The id of a view's column is its position.
     pub fn columns_by_id(&self, oid: u32) -> Option<BTreeMap<u16, &String>> {
         match self.relation_by_oid(oid)? {
-            Relation::Table(own) => {
-                Some(own.columns.iter().map(|own| (own.id, &own.name)).collect())
+            Relation::Table(table) => {
+                Some(table.columns.iter().map(|column| (column.id, &column.name)).collect())
             }
-            Relation::View(own) => {
-                Some((0..).zip(own.columns.iter().map(|own| &own.name)).collect())
+            Relation::View(view) => {
+                Some((0..).zip(view.columns.iter().map(|column| &column.name)).collect())
             }
             Relation::Index(..) | Relation::Sequence(_) => None,
         }
@@ -40,8 +40,8 @@ impl Catalog {
 impl Resolutions {
     /// Returns the recorded names of the columns of a relation by their ids.
     pub fn field_names(&self, oid: u32) -> BTreeMap<u16, &String> {
-        let own = self.fields.range((oid, String::new())..).take_while(|(key, _)| key.0 == oid);
-        own.filter(|(key, _)| !key.1.is_empty()).map(|((_, name), id)| (*id, name)).collect()
+        let entries = self.fields.range((oid, String::new())..).take_while(|(key, _)| key.0 == oid);
+        entries.filter(|(key, _)| !key.1.is_empty()).map(|((_, name), id)| (*id, name)).collect()
     }
 
     /// As [`Self::field_names`]. Returns `None` unless all columns of that time are recorded.

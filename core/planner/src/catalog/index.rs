@@ -196,12 +196,12 @@ impl IndexOptions {
 
     /// Returns the expressions and the predicate.
     pub fn stored(&self) -> impl Iterator<Item = &StoredSql> {
-        self.expressions.iter().map(|(own, _)| own).chain(&self.predicate)
+        self.expressions.iter().map(|(expression, _)| expression).chain(&self.predicate)
     }
 
     /// As [`Self::stored`], to change them.
     pub fn stored_mut(&mut self) -> impl Iterator<Item = &mut StoredSql> {
-        self.expressions.iter_mut().map(|(own, _)| own).chain(&mut self.predicate)
+        self.expressions.iter_mut().map(|(expression, _)| expression).chain(&mut self.predicate)
     }
 }
 
@@ -220,8 +220,10 @@ impl IndexDescriptor {
     pub fn excludes_shapes(&self, table: &TableDescriptor) -> bool {
         self.columns.iter().zip(&self.options.operators).any(|(key, operator)| {
             let ty = match key.column.checked_sub(FIRST_EXPRESSION) {
-                Some(at) => self.options.expressions.get(usize::from(at)).map(|own| &own.1),
-                None => table.columns.get(usize::from(key.column)).map(|own| &own.ty),
+                Some(at) => {
+                    self.options.expressions.get(usize::from(at)).map(|expression| &expression.1)
+                }
+                None => table.columns.get(usize::from(key.column)).map(|column| &column.ty),
             };
             operator == "&&" && ty.is_some_and(|ty| overlap_function(ty.oid()).is_some())
         })
@@ -319,5 +321,5 @@ pub fn overlap_function(ty: u32) -> Option<FunctionId> {
         _ if member_oid(ty).is_some() => "multirange_overlaps_multirange",
         _ => return None,
     };
-    candidates(name).first().map(|own| FunctionId(own.oid))
+    candidates(name).first().map(|function| FunctionId(function.oid))
 }

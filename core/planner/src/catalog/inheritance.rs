@@ -66,7 +66,7 @@ impl TableDescriptor {
 
     /// Returns the OIDs of these descriptors.
     pub fn part_oids(&self) -> impl DoubleEndedIterator<Item = u32> {
-        let parts = self.routing().into_iter().flat_map(|own| &own.parts);
+        let parts = self.routing().into_iter().flat_map(|partitioning| &partitioning.parts);
         parts.map(|part| part.oid).chain(self.members.iter().copied())
     }
 
@@ -78,7 +78,7 @@ impl TableDescriptor {
     /// Returns the ordinal that a column has in a table above or below this one.
     pub fn ordinal_in(&self, other: &Self, at: usize) -> Option<usize> {
         let name = &self.columns.get(at)?.name;
-        if other.columns.get(at).is_some_and(|own| own.name == *name) {
+        if other.columns.get(at).is_some_and(|column| column.name == *name) {
             return Some(at);
         }
         work::charge(other.columns.len() as u64);
@@ -87,7 +87,7 @@ impl TableDescriptor {
 
     /// Returns the id that a column has in such a table. It stays the same if that table lacks the column.
     pub fn id_in(&self, other: &Self, id: u16) -> u16 {
-        let at = self.columns.partition_point(|own| own.id < id);
+        let at = self.columns.partition_point(|column| column.id < id);
         self.ordinal_in(other, at).map_or(id, |at| other.columns[at].id)
     }
 
@@ -130,7 +130,7 @@ impl TableDescriptor {
 
     /// Whether its children get a CHECK constraint with this name.
     pub fn passes_check(&self, name: &str) -> bool {
-        self.checks.iter().any(|own| own.name == name && !own.no_inherit)
+        self.checks.iter().any(|check| check.name == name && !check.no_inherit)
     }
 }
 
@@ -162,14 +162,16 @@ impl Catalog {
         table: &'a Rc<TableDescriptor>,
         path: &[String],
     ) -> Vec<&'a Rc<TableDescriptor>> {
-        let (mut all, mut seen, mut at) = (vec![table], BTreeSet::new(), 0);
+        let mut all = vec![table];
+        let mut seen = BTreeSet::new();
+        let mut at = 0;
         while let Some(next) = all.get(at) {
             work::charge(work::ROW);
             let new = self.children(next).into_iter().filter(|oid| seen.insert(*oid));
-            all.extend(new.filter_map(|oid| self.table_by_oid(oid)).filter(|own| {
-                !own.schema.starts_with("pg_temp")
-                    || own.schema == table.schema
-                    || path.contains(&own.schema)
+            all.extend(new.filter_map(|oid| self.table_by_oid(oid)).filter(|child| {
+                !child.schema.starts_with("pg_temp")
+                    || child.schema == table.schema
+                    || path.contains(&child.schema)
             }));
             at += 1;
         }

@@ -34,8 +34,8 @@ pub const NO_TEMPORARY: &str = "pg_temp_none";
 
 /// Returns how many schemas of a path precede `pg_catalog`, if the path does not name that. Only temporary objects do, unless it names `pg_temp`.
 pub fn implicit_schemas(path: &[String]) -> usize {
-    let is_named = path.last().is_some_and(|own| own == NO_TEMPORARY);
-    usize::from(!is_named && path.first().is_some_and(|own| own.starts_with("pg_temp")))
+    let is_named = path.last().is_some_and(|schema| schema == NO_TEMPORARY);
+    usize::from(!is_named && path.first().is_some_and(|schema| schema.starts_with("pg_temp")))
 }
 
 /// Returns the extension that a built-in function, type or operator class belongs to.
@@ -60,9 +60,12 @@ impl<'a> CatalogScope<'a> {
     /// Returns the schemas in which a name is searched.
     fn schemas(self, name: &ObjectName) -> Vec<String> {
         match name.schema() {
-            Some(schema) if schema.text == "pg_temp" => {
-                self.path.iter().filter(|own| own.starts_with("pg_temp")).cloned().collect()
-            }
+            Some(schema) if schema.text == "pg_temp" => self
+                .path
+                .iter()
+                .filter(|path_schema| path_schema.starts_with("pg_temp"))
+                .cloned()
+                .collect(),
             Some(schema) => vec![schema.text.clone()],
             None => self.path.to_vec(),
         }
@@ -71,13 +74,13 @@ impl<'a> CatalogScope<'a> {
     /// Returns the routines with a name, without those that a routine or an extension in an earlier schema hides.
     pub fn routines(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         let mut found = self.callable(name);
-        found.retain(|own| {
+        found.retain(|routine| {
             let hides = |def: &&FunctionDef| {
                 self.extension_schema(def.oid).is_some()
-                    && own.declared_oids().eq(def.args.iter().copied())
-                    && !self.before_built_in(def.oid).contains(&own.schema)
+                    && routine.declared_oids().eq(def.args.iter().copied())
+                    && !self.before_built_in(def.oid).contains(&routine.schema)
             };
-            name.schema().is_some() || !functions::candidates(&own.name).iter().any(hides)
+            name.schema().is_some() || !functions::candidates(&routine.name).iter().any(hides)
         });
         found
     }
@@ -85,14 +88,14 @@ impl<'a> CatalogScope<'a> {
     /// Also returns those that an extension hides. A call with defaults or named arguments can still mean them.
     pub fn callable(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         let all = self.catalog.present().routines(self.database);
-        self.visible(name, all.filter(|own| own.form.is_callable()))
+        self.visible(name, all.filter(|routine| routine.form.is_callable()))
     }
 
     /// Returns the schemas of the search path that precede that of a built-in function.
     pub fn before_built_in(self, oid: u32) -> &'a [String] {
         let home = self.extension_schema(oid).unwrap_or("pg_catalog");
         let unlisted = if home == "pg_catalog" { 0 } else { self.path.len() };
-        &self.path[..self.path.iter().position(|own| own == home).unwrap_or(unlisted)]
+        &self.path[..self.path.iter().position(|schema| schema == home).unwrap_or(unlisted)]
     }
 
     /// Returns the operators and casts with a name, without those that an earlier schema hides.
@@ -107,19 +110,19 @@ impl<'a> CatalogScope<'a> {
         name: &ObjectName,
     ) -> Option<&'a Rc<RoutineDescriptor>> {
         let all = self.catalog.present().routines(self.database);
-        self.visible(name, all.filter(|own| own.form.linguistic_kind() == Some(kind))).pop()
+        self.visible(name, all.filter(|routine| routine.form.linguistic_kind() == Some(kind))).pop()
     }
 
     /// Returns the name of such an object. It has its schema unless `find` returns the object without it.
     pub(super) fn shown_unless_hidden(
         self,
-        own: &RoutineDescriptor,
+        routine: &RoutineDescriptor,
         find: impl Fn(&ObjectName) -> Option<u32>,
     ) -> String {
-        let is_visible =
-            find(&ObjectName { parts: vec![Name::new(&own.name, true, 0)] }) == Some(own.oid);
+        let is_visible = find(&ObjectName { parts: vec![Name::new(&routine.name, true, 0)] })
+            == Some(routine.oid);
         Self { path: if is_visible { self.path } else { &[] }, ..self }
-            .qualified(&own.schema, &own.name)
+            .qualified(&routine.schema, &routine.name)
     }
 
     fn visible(
@@ -160,24 +163,27 @@ impl<'a> CatalogScope<'a> {
         let has = |schema: &str, name: &str| {
             let mut named = self.catalog.types_named(self.database, name);
             self.row_oid(schema, name).is_some()
-                || named.any(|own| own.descriptor.definition.schema == schema)
+                || named.any(|user_type| user_type.descriptor.definition.schema == schema)
                 || self.has_extension_type(schema, name)
         };
         let mut all = schemas.iter().map(String::as_str);
-        all.find(|own| has(own, name) || name.strip_prefix('_').is_some_and(|it| has(own, it)))
+        all.find(|schema| {
+            has(schema, name)
+                || name.strip_prefix('_').is_some_and(|element_name| has(schema, element_name))
+        })
     }
 
     /// Returns the OID of the row type of a table or view.
     fn row_oid(self, schema: &str, name: &str) -> Option<u32> {
         match self.catalog.relation(self.database, &[], Some(schema), name) {
-            Some(own @ (Relation::Table(_) | Relation::View(_))) => Some(own.oid()),
+            Some(relation @ (Relation::Table(_) | Relation::View(_))) => Some(relation.oid()),
             _ => Some(super::system_views::view(schema, name)?.type_oid()),
         }
     }
 
     /// Returns the schemas that are searched for relations and types before `pg_catalog`.
     pub fn before_catalog(self) -> &'a [String] {
-        let place = self.path.iter().position(|own| own == "pg_catalog");
+        let place = self.path.iter().position(|schema| schema == "pg_catalog");
         &self.path[..place.unwrap_or_else(|| implicit_schemas(self.path))]
     }
 
@@ -198,7 +204,7 @@ impl<'a> CatalogScope<'a> {
         }
         functions::by_id(FunctionId(oid)).is_some_and(|def| {
             let all = self.routines(&ObjectName { parts: vec![Name::new(def.name, true, 0)] });
-            all.iter().any(|own| own.declared_oids().eq(def.args.iter().copied()))
+            all.iter().any(|routine| routine.declared_oids().eq(def.args.iter().copied()))
         })
     }
 
@@ -210,12 +216,13 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the type of the rows of the table or view with a name.
     pub fn row_type(self, name: &ObjectName) -> Option<DataType> {
-        let (text, schemas) = (&name.name().text, self.schemas(name));
-        let own = |schema: &String| self.row_oid(schema, text);
+        let text = &name.name().text;
+        let schemas = self.schemas(name);
+        let row_oid_in = |schema: &String| self.row_oid(schema, text);
         let first = self
             .row_oid("pg_catalog", text)
             .filter(|_| name.schema().is_none() && !self.hides_system_type(text));
-        self.catalog.row_type(first.or_else(|| schemas.iter().find_map(own))?)
+        self.catalog.row_type(first.or_else(|| schemas.iter().find_map(row_oid_in))?)
     }
 
     /// Returns the schema of the extension that contains a built-in object, if the extension was created.
@@ -235,8 +242,9 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the schema of the extension that has a function or type, if the search path lacks it.
     pub fn hidden_extension(self, oid: u32) -> Option<&'a str> {
-        self.extension_schema(oid)
-            .filter(|schema| *schema != "pg_catalog" && !self.path.iter().any(|own| own == schema))
+        self.extension_schema(oid).filter(|schema| {
+            *schema != "pg_catalog" && !self.path.iter().any(|path_schema| path_schema == schema)
+        })
     }
 
     /// Whether the search path finds a built-in object. Returns `None` if its extension is missing.
@@ -248,7 +256,9 @@ impl<'a> CatalogScope<'a> {
     /// Whether a built-in object exists, and is in the schema if one is given. Only members of extensions can be missing.
     pub fn has_built_in(self, oid: u32, schema: Option<&str>) -> bool {
         extension_of(oid).is_none()
-            || self.extension_schema(oid).is_some_and(|own| schema.is_none_or(|given| given == own))
+            || self
+                .extension_schema(oid)
+                .is_some_and(|home_schema| schema.is_none_or(|given| given == home_schema))
     }
 
     /// Whether a routine may change rows: it is volatile, and its text contains such a statement or names a routine.
@@ -276,7 +286,7 @@ impl<'a> CatalogScope<'a> {
             || routine
                 .resolved
                 .iter()
-                .flat_map(|own| own.routines.keys())
+                .flat_map(|resolved| resolved.routines.keys())
                 .any(|(_, name)| !name.is_empty())
             || self.catalog.present().routines(self.database).any(|other| {
                 exceeds_limit(1)
@@ -287,7 +297,7 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns a name with its schema, unless that is in the search path.
     pub fn qualified(self, schema: &str, name: &str) -> String {
-        match self.path.iter().any(|own| own == schema) {
+        match self.path.iter().any(|path_schema| path_schema == schema) {
             true => quote_ident(name),
             false => format!("{}.{}", quote_ident(schema), quote_ident(name)),
         }

@@ -193,11 +193,11 @@ impl ViewDescriptor {
     pub fn as_table(&self) -> TableDescriptor {
         let mut table =
             TableDescriptor::new(self.oid, self.database, &self.schema, &self.name, self.owner);
-        for (own, id) in self.columns.iter().zip(0..) {
+        for (column, id) in self.columns.iter().zip(0..) {
             let default = self.settings.defaults.get(&table.columns.len()).cloned();
             table.columns.push(ColumnDescriptor {
                 default,
-                ..ColumnDescriptor::new(id, &own.name, own.ty.clone())
+                ..ColumnDescriptor::new(id, &column.name, column.ty.clone())
             });
         }
         for (at, column) in table.columns.iter_mut().enumerate() {
@@ -317,7 +317,8 @@ impl DefaultSetting {
 
     /// Returns the row that makes READ COMMITTED the default of a cluster. Without it the default is SERIALIZABLE.
     pub fn read_committed() -> Self {
-        let (name, value) = ("default_transaction_isolation".into(), "read committed".into());
+        let name = "default_transaction_isolation".into();
+        let value = "read committed".into();
         Self { role: Self::CLUSTER, database: 0, name, value }
     }
 

@@ -40,7 +40,8 @@ pub struct OperatorClass {
 static CLASSES: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
     let of_vectors =
         VectorClass::all().map(|VectorClass { oid, method, name, ty, is_default, .. }| {
-            let (method, family) = (method.1, (oid, name));
+            let method = method.1;
+            let family = (oid, name);
             OperatorClass { oid, method, name, family, ty, stored: 0, is_default }
         });
     include_str!("operator_classes.txt").lines().filter_map(parse).chain(of_vectors).collect()
@@ -69,7 +70,7 @@ fn input_types(key: &DataType) -> impl Iterator<Item = u32> {
         (_, oid::CITEXT) => &[oid::TEXT, oid::VARCHAR],
         (_, oid::BIT | oid::VARBIT) => &[oid::VARBIT, oid::BIT],
         (_, oid::CIDR) => &[oid::INET],
-        (_, own) if own == oid::INT4 || key.names_objects() => &[oid::OID],
+        (_, key_oid) if key_oid == oid::INT4 || key.names_objects() => &[oid::OID],
         _ => &[], // has the representation of no other type
     };
     [key.oid()].into_iter().chain(key.range_kind()).chain(others.iter().copied())
@@ -83,13 +84,13 @@ impl OperatorClass {
 
     /// Returns the class of an access method with a name.
     pub fn find(method: &str, name: &str) -> Option<&'static Self> {
-        Self::all().find(|own| own.name == name && own.method == method)
+        Self::all().find(|class| class.name == name && class.method == method)
     }
 
     /// Returns the class of a key that names none. Those of `btree_gin` and `btree_gist` count without their extension.
     pub fn default_of(method: &str, key: &DataType) -> Option<&'static Self> {
         input_types(key).find_map(|ty| {
-            Self::all().find(|own| own.ty == ty && own.is_default && own.method == method)
+            Self::all().find(|class| class.ty == ty && class.is_default && class.method == method)
         })
     }
 
@@ -100,12 +101,13 @@ impl OperatorClass {
     /// 42804 if it does not take the key; 42883 for `gin` if the elements have no order.
     pub fn check(&self, key: &DataType) -> Result<Option<&'static str>, SqlError> {
         if !input_types(key).any(|ty| ty == self.ty) {
-            let (name, ty) = (self.name, key.base_name());
+            let name = self.name;
+            let ty = key.base_name();
             let message = format!("operator class \"{name}\" does not accept data type {ty}");
             return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
         }
         if let Some(element) =
-            key.element().filter(|own| self.method == "gin" && !own.is_sortable())
+            key.element().filter(|element| self.method == "gin" && !element.is_sortable())
         {
             let message = format!("could not identify a comparison function for type {element}");
             return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message));
@@ -132,7 +134,7 @@ impl CatalogScope<'_> {
     /// Returns the name of an operator class, with its schema unless that is in the search path.
     pub fn shown_class(self, method: &str, name: &str) -> String {
         let class = OperatorClass::find(method, name);
-        let schema = class.and_then(|own| self.extension_schema(own.oid));
+        let schema = class.and_then(|class| self.extension_schema(class.oid));
         schema.map_or_else(|| quote_ident(name), |schema| self.qualified(schema, name))
     }
 }
@@ -153,10 +155,10 @@ impl IndexOptions {
         let column = || {
             let (stored, _) = &self.expressions[usize::from(key.checked_sub(FIRST_EXPRESSION)?)];
             let id = stored.resolved.columns.values().next().copied()??;
-            let ordinal = table.columns.iter().position(|own| own.id == id)?;
+            let ordinal = table.columns.iter().position(|column| column.id == id)?;
             let (name, _) = stored.text.strip_prefix('(')?.rsplit_once(')')?;
             let class = match self.classes.get(at) {
-                Some(Some(own)) => OperatorClass::find(self.method_name(), own),
+                Some(Some(class_name)) => OperatorClass::find(self.method_name(), class_name),
                 _ => OperatorClass::default_of(self.method_name(), &table.columns[ordinal].ty),
             };
             let ty = class?.check(&table.columns[ordinal].ty).ok()??;

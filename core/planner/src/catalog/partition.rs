@@ -57,7 +57,7 @@ fn values_mut(bound: &mut PartitionBound<Datum>) -> Vec<(usize, &mut Datum)> {
         PartitionBound::Range(low, high) => {
             let ends = low.iter_mut().enumerate().chain(high.iter_mut().enumerate());
             ends.filter_map(
-                |(at, end)| if let RangeEnd::Value(own) = end { Some((at, own)) } else { None },
+                |(at, end)| if let RangeEnd::Value(value) = end { Some((at, value)) } else { None },
             )
             .collect()
         }
@@ -97,7 +97,7 @@ pub struct ParentTable {
 fn compare(end: &[RangeEnd<Datum>], key: &[Datum]) -> Ordering {
     let each = |(end, value): (&RangeEnd<Datum>, &Datum)| match end {
         RangeEnd::Min => Ordering::Less,
-        RangeEnd::Value(own) => own.cmp(value),
+        RangeEnd::Value(end_value) => end_value.cmp(value),
         RangeEnd::Max => Ordering::Greater,
     };
     end.iter().zip(key).map(each).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
@@ -121,10 +121,10 @@ impl Partitioning {
     /// Adds a partition whose bound overlaps no other.
     pub fn add(&mut self, oid: u32, bound: PartitionBound<Datum>) {
         let at = self.parts.partition_point(|part| match (&part.bound, &bound) {
-            (PartitionBound::List(own), PartitionBound::List(new)) => {
-                own.iter().min() < new.iter().min()
+            (PartitionBound::List(listed_values), PartitionBound::List(new)) => {
+                listed_values.iter().min() < new.iter().min()
             }
-            (own, new) => own < new,
+            (part_bound, new) => part_bound < new,
         });
         self.parts.insert(at, TablePartition { oid, bound });
     }
@@ -168,11 +168,11 @@ impl Partitioning {
 impl TableDescriptor {
     /// Takes the compound values of stored bounds out of their arrays.
     pub(super) fn restore_bounds(&mut self) {
-        let Some(own) = &self.partitioning else { return };
-        let types = self.key_types(own);
+        let Some(partitioning) = &self.partitioning else { return };
+        let types = self.key_types(partitioning);
         let are_compound =
             Vec::from_iter(types.map(|ty| matches!(ty, Some(DataType::Compound(_)))));
-        let parts = self.partitioning.iter_mut().flat_map(|own| &mut own.parts);
+        let parts = self.partitioning.iter_mut().flat_map(|partitioning| &mut partitioning.parts);
         for (at, value) in parts.flat_map(|part| values_mut(&mut part.bound)) {
             if let (Datum::Array(stored), Some(true)) = (&*value, are_compound.get(at)) {
                 *value = stored.items.first().cloned().unwrap_or_default();
@@ -183,11 +183,11 @@ impl TableDescriptor {
     /// Returns [`Self::routing`] in its stored form or back from it, if they differ. A value of a user-defined type with
     /// parts is stored as bytes, because only the catalog has its type.
     pub(super) fn converted_bounds(&self, is_stored: bool) -> Option<Partitioning> {
-        let own = self.routing()?;
+        let partitioning = self.routing()?;
         let has_parts =
             |ty: &&DataType| ty.user_oid().is_some() && !matches!(ty, DataType::Enum(_));
-        let types = Vec::from_iter(self.key_types(own).map(|ty| ty.filter(has_parts)));
-        let mut new = types.iter().any(Option::is_some).then(|| own.clone())?;
+        let types = Vec::from_iter(self.key_types(partitioning).map(|ty| ty.filter(has_parts)));
+        let mut new = types.iter().any(Option::is_some).then(|| partitioning.clone())?;
         for (at, value) in new.parts.iter_mut().flat_map(|part| values_mut(&mut part.bound)) {
             let (Some(Some(ty)), mut bytes) = (types.get(at), Vec::new()) else { continue };
             // The type may not be complete yet. The catalog then decodes the table again.
@@ -204,12 +204,17 @@ impl TableDescriptor {
 
     fn key_types<'a>(
         &'a self,
-        own: &'a Partitioning,
+        partitioning: &'a Partitioning,
     ) -> impl Iterator<Item = Option<&'a DataType>> {
-        own.key.columns.iter().map(|key| {
+        partitioning.key.columns.iter().map(|key| {
             match key.column.checked_sub(super::index::FIRST_EXPRESSION) {
-                Some(at) => own.key.options.expressions.get(usize::from(at)).map(|own| &own.1),
-                None => self.columns.get(usize::from(key.column)).map(|own| &own.ty),
+                Some(at) => partitioning
+                    .key
+                    .options
+                    .expressions
+                    .get(usize::from(at))
+                    .map(|expression| &expression.1),
+                None => self.columns.get(usize::from(key.column)).map(|column| &column.ty),
             }
         })
     }
@@ -222,7 +227,7 @@ impl TableDescriptor {
 
     /// The partitions of a table.
     pub fn partitions(&self) -> &[TablePartition] {
-        self.partitioning.as_ref().map_or(&[], |own| &own.parts)
+        self.partitioning.as_ref().map_or(&[], |partitioning| &partitioning.parts)
     }
 
     /// Returns the OID of the object of the partitioned table whose copy has this OID.
@@ -231,7 +236,7 @@ impl TableDescriptor {
             .as_ref()?
             .copies
             .iter()
-            .find(|(_, own)| **own == oid)
+            .find(|(_, copy_oid)| **copy_oid == oid)
             .map(|(original, _)| *original)
     }
 
@@ -243,11 +248,16 @@ impl TableDescriptor {
 
     /// Returns the condition for the rows of a partition, if the key is one column and no hash. It can be null instead of false.
     pub fn bound_condition(&self, oid: u32) -> Option<Expr> {
-        let own = self.partitioning.as_ref().filter(|own| own.key.columns.len() == 1)?;
-        let at = usize::from(own.key.columns[0].column);
+        let partitioning = self
+            .partitioning
+            .as_ref()
+            .filter(|partitioning| partitioning.key.columns.len() == 1)?;
+        let at = usize::from(partitioning.key.columns[0].column);
         let ty = &self.columns.get(at)?.ty;
-        let (key, constant) =
-            (|| Box::new(Expr::Column(at)), |value: &Datum| Expr::Const(value.clone(), ty.clone()));
+        let key = || Box::new(Expr::Column(at));
+        let constant = |value: &Datum| Expr::Const(value.clone(), ty.clone());
+
+        // A list becomes `key IN (…)`, and a range `key >= low AND key < high`. An open end only excludes null.
         let side = |op, end: &RangeEnd<Datum>| match end {
             RangeEnd::Value(value) => Expr::compare(op, *key(), constant(value)),
             RangeEnd::Min | RangeEnd::Max => Expr::IsNull { expr: key(), negated: true },
@@ -271,10 +281,12 @@ impl TableDescriptor {
             PartitionBound::Default => Some(Expr::constant(Datum::Bool(false))),
             PartitionBound::Hash(..) => None,
         };
-        if own.default_part() != Some(oid) {
-            return condition(own.bound_of(oid)?);
+        if partitioning.default_part() != Some(oid) {
+            return condition(partitioning.bound_of(oid)?);
         }
-        let others = own.parts.iter().filter_map(|part| condition(&part.bound)).collect();
+
+        // The default partition has the rows for which no other condition is true.
+        let others = partitioning.parts.iter().filter_map(|part| condition(&part.bound)).collect();
         Some(Expr::IsBool { expr: Box::new(Expr::Or(others)), value: Some(true), negated: true })
     }
 }
@@ -286,14 +298,16 @@ impl Catalog {
         &'a self,
         table: &'a Rc<TableDescriptor>,
     ) -> impl Iterator<Item = &'a Rc<TableDescriptor>> {
-        let mut first = Some(table).filter(|own| !own.is_family());
+        let mut first = Some(table).filter(|table| !table.is_family());
         let mut open =
             Vec::from_iter(table.members.iter().rev().filter_map(|oid| self.table_by_oid(*oid)));
         std::iter::from_fn(move || {
             let next = first.take().or_else(|| open.pop())?;
-            if let Some(own) = next.routing() {
-                work::charge(own.parts.len() as u64);
-                open.extend(own.parts.iter().rev().filter_map(|part| self.table_by_oid(part.oid)));
+            if let Some(partitioning) = next.routing() {
+                work::charge(partitioning.parts.len() as u64);
+                open.extend(
+                    partitioning.parts.iter().rev().filter_map(|part| self.table_by_oid(part.oid)),
+                );
             }
             Some(next)
         })
@@ -309,7 +323,7 @@ impl Catalog {
         &'a self,
         table: &'a TableDescriptor,
     ) -> impl Iterator<Item = &'a TableDescriptor> {
-        std::iter::successors(Some(table), |own| self.parent_of(own).map(|parent| &**parent))
+        std::iter::successors(Some(table), |child| self.parent_of(child).map(|parent| &**parent))
     }
 
     /// Returns the position of the copy of an index in a partition at any level below the index's table.

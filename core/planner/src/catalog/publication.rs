@@ -88,7 +88,7 @@ pub struct Publishing<'a> {
 impl Publishing<'_> {
     /// Whether the changes contain the column of [`Self::table`] with an id, unless it is computed.
     pub fn has_column(&self, id: u16) -> bool {
-        self.entry.is_none_or(|own| own.columns.is_empty() || own.columns.contains(&id))
+        self.entry.is_none_or(|entry| entry.columns.is_empty() || entry.columns.contains(&id))
     }
 }
 
@@ -102,20 +102,20 @@ impl TableDescriptor {
 
     /// Returns `pg_class.relreplident`.
     pub fn identity_kind(&self) -> char {
-        self.tuning.replica.map_or('d', |own| own.0)
+        self.tuning.replica.map_or('d', |identity| identity.0)
     }
 
     /// Returns the index of its replica identity. A deferrable key is none.
     pub fn identity_index(&self) -> Option<&IndexDescriptor> {
         match self.tuning.replica {
-            None | Some(('d', _)) => self.declared_key().filter(|own| own.unique),
-            Some((_, oid)) => self.indexes.iter().find(|own| own.oid == oid),
+            None | Some(('d', _)) => self.declared_key().filter(|key| key.unique),
+            Some((_, oid)) => self.indexes.iter().find(|index| index.oid == oid),
         }
     }
 
     /// Whether the column with an ordinal belongs to its replica identity.
     pub fn is_in_identity(&self, at: usize) -> bool {
-        let mut keys = self.identity_index().into_iter().flat_map(|own| &own.columns);
+        let mut keys = self.identity_index().into_iter().flat_map(|index| &index.columns);
         self.identity_kind() == 'f' || keys.any(|key| usize::from(key.column) == at)
     }
 }
@@ -123,7 +123,7 @@ impl TableDescriptor {
 impl Catalog {
     /// Returns the publications of the database with a name.
     pub fn publications(&self, database: &str) -> &[Publication] {
-        self.database(database).map_or(&[], |own| &own.publications)
+        self.database(database).map_or(&[], |descriptor| &descriptor.publications)
     }
 
     /// Returns how a publication contains the changes of a table, or `None` if it does not.
@@ -135,18 +135,21 @@ impl Catalog {
         if !table.is_publishable() || table.has_parts() && !publication.is_via_root {
             return None;
         }
-        let is_whole = |own: &TableDescriptor| {
+        let is_whole = |candidate: &TableDescriptor| {
             let has = |oid| publication.schemas.iter().any(|listed| listed.0 == oid);
             publication.has_all_tables
-                || self.present().schema(own.database, &own.schema).is_some_and(|own| has(own.oid))
+                || self
+                    .present()
+                    .schema(candidate.database, &candidate.schema)
+                    .is_some_and(|schema| has(schema.oid))
         };
-        let entry = |own: &'a TableDescriptor| {
-            own.published.iter().find(|entry| entry.publication == publication.oid)
+        let entry = |candidate: &'a TableDescriptor| {
+            candidate.published.iter().find(|entry| entry.publication == publication.oid)
         };
         let top = self
             .ancestors(table)
             .enumerate()
-            .filter(|(_, own)| is_whole(own) || entry(own).is_some())
+            .filter(|(_, ancestor)| is_whole(ancestor) || entry(ancestor).is_some())
             .last()?;
         let (level, table) = if publication.is_via_root { top } else { (0, table) };
         Some(Publishing {

@@ -39,16 +39,18 @@ impl Relation {
                     RelationKey::Constraint(table.database, Rc::clone(&schema), name.into())
                 };
                 keys.extend(table.constraint_names().map(named));
-                keys.extend(table.checks.iter().map(|own| RelationKey::Part(own.oid)));
-                keys.extend(table.foreign_keys.iter().map(|own| RelationKey::Part(own.oid)));
-                keys.extend(table.triggers.iter().map(|own| RelationKey::Part(own.oid)));
+                keys.extend(table.checks.iter().map(|check| RelationKey::Part(check.oid)));
+                keys.extend(
+                    table.foreign_keys.iter().map(|foreign_key| RelationKey::Part(foreign_key.oid)),
+                );
+                keys.extend(table.triggers.iter().map(|trigger| RelationKey::Part(trigger.oid)));
                 keys.push(RelationKey::Rows(table.id));
             }
-            Self::View(view) => {
-                keys.extend(view.settings.triggers.iter().map(|own| RelationKey::Part(own.oid)))
-            }
-            Self::Sequence(own) => {
-                keys.extend(own.owned_by.map(|(table, _)| RelationKey::OwnedBy(table)))
+            Self::View(view) => keys.extend(
+                view.settings.triggers.iter().map(|trigger| RelationKey::Part(trigger.oid)),
+            ),
+            Self::Sequence(sequence) => {
+                keys.extend(sequence.owned_by.map(|(table, _)| RelationKey::OwnedBy(table)))
             }
             Self::Index(..) => {}
         }
@@ -59,16 +61,16 @@ impl Relation {
 impl Catalog {
     /// Returns a relation if [`Self::relations`] lists it. That omits those which were created after the snapshot.
     pub fn listed(&self, database: u32, oid: u32) -> Option<&Relation> {
-        self.relations.get(&oid).filter(|own| own.database() == database)
+        self.relations.get(&oid).filter(|relation| relation.database() == database)
     }
 
     /// Returns the relations with a key, ordered by OID.
     pub fn relations_with(&self, key: RelationKey) -> impl Iterator<Item = &Relation> {
         let first = key.clone();
-        let entries = self.keys.after(move |own| own.0 < first);
+        let entries = self.keys.after(move |entry| entry.0 < first);
         entries
-            .take_while(move |(own, ())| own.0 == key)
-            .filter_map(|(own, ())| self.relations.get(&own.1))
+            .take_while(move |(entry, ())| entry.0 == key)
+            .filter_map(|(entry, ())| self.relations.get(&entry.1))
     }
 
     /// Returns the table whose rows are stored under this id.
@@ -78,8 +80,9 @@ impl Catalog {
 
     /// Returns the table or view of a check, a foreign key or a trigger.
     pub fn table_of_part(&self, database: u32, oid: u32) -> Option<&Rc<TableDescriptor>> {
-        let found =
-            self.relations_with(RelationKey::Part(oid)).find(|own| own.database() == database);
+        let found = self
+            .relations_with(RelationKey::Part(oid))
+            .find(|relation| relation.database() == database);
         self.table_or_view(found?.oid())
     }
 
@@ -87,12 +90,12 @@ impl Catalog {
     pub fn has_constraint_beside(&self, table: &TableDescriptor, name: &str) -> bool {
         let key =
             RelationKey::Constraint(table.database, table.schema.as_str().into(), name.into());
-        self.relations_with(key).any(|own| own.oid() != table.oid)
+        self.relations_with(key).any(|relation| relation.oid() != table.oid)
     }
 
     /// Returns the sequences that the columns of a table own.
     pub fn sequences_of(&self, table: u32) -> impl Iterator<Item = &Rc<SequenceDescriptor>> {
         self.relations_with(RelationKey::OwnedBy(table))
-            .filter_map(|own| self.sequence_by_oid(own.oid()))
+            .filter_map(|relation| self.sequence_by_oid(relation.oid()))
     }
 }

@@ -68,7 +68,7 @@ pub fn contains_oids(ty: &DataType) -> bool {
     fn is_oid(ty: &DataType) -> bool {
         match ty {
             DataType::Array(element) => is_oid(element),
-            DataType::Range(own) => is_oid(&own.bound),
+            DataType::Range(range) => is_oid(&range.bound),
             DataType::Oid | DataType::OidVector => true,
             DataType::Regrole => false,
             _ => ty.names_objects() || ty.names_search_objects(),
@@ -81,14 +81,19 @@ fn listed<'a, D: TemplateObject + 'a>(
     all: impl Iterator<Item = &'a D>,
     is_copied: impl Fn(&D) -> bool,
 ) -> Vec<&'a dyn TemplateObject> {
-    all.filter(|own| is_copied(own)).map(|own| -> &dyn TemplateObject { own }).collect()
+    all.filter(|descriptor| is_copied(descriptor))
+        .map(|descriptor| -> &dyn TemplateObject { descriptor })
+        .collect()
 }
 
 impl<'a> Renumbering<'a> {
     /// The system tables with objects to copy. A row that only describes an object follows that object.
     pub fn tables() -> impl Iterator<Item = SystemTable> {
         let last = [SystemTable::Protections, SystemTable::Comments, SystemTable::Lineage];
-        super::system_table::TABLES.into_iter().filter(move |own| !last.contains(own)).chain(last)
+        super::system_table::TABLES
+            .into_iter()
+            .filter(move |table| !last.contains(table))
+            .chain(last)
     }
 
     /// Begins a copy between the databases with two OIDs.
@@ -99,47 +104,64 @@ impl<'a> Renumbering<'a> {
 
     /// Returns the descriptors to copy from one of [`Self::tables`]. Those of the earlier tables must be defined.
     pub fn objects(&self, table: SystemTable) -> Vec<&'a dyn TemplateObject> {
-        let (catalog, from) = (self.catalog, self.databases.0);
+        let catalog = self.catalog;
+        let from = self.databases.0;
+
+        // Objects in temporary schemas are not copied.
         let lasts = |schema: &str| !schema.starts_with("pg_temp_");
         match table {
-            SystemTable::Schemas => listed(catalog.schemas.values().map(|own| &**own), |own| {
-                own.database == from && lasts(&own.name)
-            }),
-            SystemTable::Types => listed(catalog.types(from).map(|own| &*own.descriptor), |own| {
-                lasts(&own.definition.schema)
-            }),
+            SystemTable::Schemas => {
+                listed(catalog.schemas.values().map(|schema| &**schema), |schema| {
+                    schema.database == from && lasts(&schema.name)
+                })
+            }
+            SystemTable::Types => {
+                listed(catalog.types(from).map(|user_type| &*user_type.descriptor), |descriptor| {
+                    lasts(&descriptor.definition.schema)
+                })
+            }
             SystemTable::Tables => {
-                listed(catalog.tables(from).map(|own| &**own), |own| lasts(&own.schema))
+                listed(catalog.tables(from).map(|table| &**table), |table| lasts(&table.schema))
             }
             SystemTable::Views => {
-                listed(catalog.views(from).map(|own| &**own), |own| lasts(&own.schema))
+                listed(catalog.views(from).map(|view| &**view), |view| lasts(&view.schema))
             }
             SystemTable::Routines => {
-                listed(catalog.routines(from).map(|own| &**own), |own| lasts(&own.schema))
+                listed(catalog.routines(from).map(|routine| &**routine), |routine| {
+                    lasts(&routine.schema)
+                })
             }
             SystemTable::Extensions => {
-                listed(catalog.extensions(from).map(|own| &**own), |own| lasts(&own.schema))
+                listed(catalog.extensions(from).map(|extension| &**extension), |extension| {
+                    lasts(&extension.schema)
+                })
             }
             SystemTable::Sequences => {
                 let all = catalog
                     .relations(from)
                     .map(Relation::oid)
                     .filter_map(|oid| catalog.sequence_by_oid(oid));
-                listed(all.map(|own| &**own), |own| lasts(&own.schema))
+                listed(all.map(|sequence| &**sequence), |sequence| lasts(&sequence.schema))
             }
             SystemTable::Protections => {
-                listed(catalog.security.protections.values(), |own| self.has_protection(own))
-            }
-            SystemTable::Comments => {
-                listed(catalog.comments().map(|own| &**own), |own| match own.object {
-                    object if own.class == LARGE_OBJECTS => object == from,
-                    CommentDescriptor::PUBLIC => own.part == from,
-                    object => self.number(object).is_some(),
+                listed(catalog.security.protections.values(), |protection| {
+                    self.has_protection(protection)
                 })
             }
-            SystemTable::Lineage => listed(catalog.lineage.values().map(|own| &**own), |own| {
-                self.number(own.table).is_some()
-            }),
+            SystemTable::Comments => {
+                listed(catalog.comments().map(|comment| &**comment), |comment| {
+                    match comment.object {
+                        object if comment.class == LARGE_OBJECTS => object == from,
+                        CommentDescriptor::PUBLIC => comment.part == from,
+                        object => self.number(object).is_some(),
+                    }
+                })
+            }
+            SystemTable::Lineage => {
+                listed(catalog.lineage.values().map(|lineage| &**lineage), |lineage| {
+                    self.number(lineage.table).is_some()
+                })
+            }
             // The caller writes the first two. The others do not belong to a copy.
             SystemTable::RelationNames
             | SystemTable::SequenceValues
@@ -170,7 +192,7 @@ impl<'a> Renumbering<'a> {
 
     /// Takes [`Self::count`] new numbers. The objects keep their order, which decides that of constraints and of dumps.
     pub fn assign(&mut self, new: BTreeSet<u32>) {
-        self.numbers.values_mut().zip(new).for_each(|(own, new)| *own = new);
+        self.numbers.values_mut().zip(new).for_each(|(number, new)| *number = new);
         self.is_assigned = true;
     }
 
@@ -214,8 +236,8 @@ impl<'a> Renumbering<'a> {
                 let fields = Arc::make_mut(record).values.iter_mut().zip(row.types());
                 fields.for_each(|(field, ty)| self.value(field, ty));
             }
-            (Datum::Compound(own), _) if ty.names_search_objects() => {
-                if let Some(new) = own.text().parse().ok().and_then(|oid| self.number(oid)) {
+            (Datum::Compound(compound), _) if ty.names_search_objects() => {
+                if let Some(new) = compound.text().parse().ok().and_then(|oid| self.number(oid)) {
                     *value = object_value(ty.oid(), new);
                 }
             }

@@ -87,12 +87,12 @@ pub struct RoutineDescriptor {
 impl RoutineDescriptor {
     /// Returns the input parameters.
     pub fn inputs(&self) -> impl Iterator<Item = &RoutineParameter> {
-        self.parameters.iter().filter(|own| own.mode.is_input())
+        self.parameters.iter().filter(|parameter| parameter.mode.is_input())
     }
 
     /// Returns the base types of the input parameters.
     pub fn signature(&self) -> impl Iterator<Item = &DataType> {
-        self.inputs().map(|own| &own.ty)
+        self.inputs().map(|parameter| &parameter.ty)
     }
 
     /// Returns the OIDs of their declared types, which distinguish routines of the same name.
@@ -102,7 +102,7 @@ impl RoutineDescriptor {
 
     /// Returns the number of input parameters with a domain.
     pub fn count_domains(&self) -> usize {
-        self.inputs().filter(|own| own.domain.is_some()).count()
+        self.inputs().filter(|parameter| parameter.domain.is_some()).count()
     }
 
     /// Whether two routines of a database have the same schema, name and declared types.
@@ -133,7 +133,9 @@ impl RoutineDescriptor {
         };
         let fields: Vec<_> = outputs.clone().zip(1..).map(field).collect();
         if self.returns == DataType::Record && !fields.is_empty() {
-            let rules = TypeRules::of_fields(outputs.map(|own| TypeRules::of_domain(own.domain)));
+            let rules = TypeRules::of_fields(
+                outputs.map(|parameter| TypeRules::of_domain(parameter.domain)),
+            );
             DataType::Row(Arc::new(RowType { rules, ..RowType::new(fields) }))
         } else {
             self.returns.clone()
@@ -238,12 +240,13 @@ impl Catalog {
     /// Whether a routine or a built-in function returns null for a null argument.
     pub fn is_strict(&self, oid: u32) -> bool {
         let built_in = || functions::by_id(FunctionId(oid)).is_some_and(|def| def.strict);
-        self.routine(oid).map_or_else(built_in, |own| own.options.strict)
+        self.routine(oid).map_or_else(built_in, |routine| routine.options.strict)
     }
 
     /// Returns the operators and casts of a database.
     pub fn operators(&self, database: u32) -> impl Iterator<Item = &Rc<RoutineDescriptor>> {
         let oids = self.present().operators.values();
-        oids.filter_map(|oid| self.routine(*oid)).filter(move |own| own.database == database)
+        oids.filter_map(|oid| self.routine(*oid))
+            .filter(move |operator| operator.database == database)
     }
 }

@@ -111,7 +111,7 @@ impl RoutineForm {
 
     /// Returns the number of the direct arguments of an ordered-set aggregate.
     pub fn direct(&self) -> Option<usize> {
-        if let Self::Aggregate(own, _) = self { own.clauses.direct } else { None }
+        if let Self::Aggregate(steps, _) = self { steps.clauses.direct } else { None }
     }
 
     /// Returns the kind of a collation or of an object of text search.
@@ -155,13 +155,13 @@ impl RoutineForm {
             Self::Aggregate(plain, moving) => moving
                 .iter()
                 .chain([plain])
-                .flat_map(|own| {
+                .flat_map(|steps| {
                     [
-                        Some(own.transition),
-                        own.state_uses,
-                        own.finish,
-                        own.shortcut,
-                        own.clauses.sort_operator,
+                        Some(steps.transition),
+                        steps.state_uses,
+                        steps.finish,
+                        steps.shortcut,
+                        steps.clauses.sort_operator,
                     ]
                 })
                 .collect(),

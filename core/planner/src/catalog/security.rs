@@ -166,7 +166,7 @@ impl SecurityCatalog {
     pub fn condition(&self, oid: u32) -> Option<&ViewDescriptor> {
         self.protections
             .values()
-            .flat_map(|own| &own.policies)
+            .flat_map(|protection| &protection.policies)
             .flat_map(RowPolicy::views)
             .find(|view| view.oid == oid)
     }
@@ -225,20 +225,20 @@ impl Catalog {
                 &descriptor.definition.name,
                 descriptor.owner,
             )
-        } else if let Some(own) = self.databases().find(|own| own.oid == oid) {
-            found(oid, SecuredKind::Database, "database", &own.name, own.owner)
-        } else if let Some(own) = functions::by_id(FunctionId(oid)) {
+        } else if let Some(descriptor) = self.databases().find(|descriptor| descriptor.oid == oid) {
+            found(oid, SecuredKind::Database, "database", &descriptor.name, descriptor.owner)
+        } else if let Some(function) = functions::by_id(FunctionId(oid)) {
             found(
                 database,
                 SecuredKind::Routine,
-                own.aggregate().map_or("function", |_| "aggregate"),
-                own.name,
+                function.aggregate().map_or("function", |_| "aggregate"),
+                function.name,
                 SUPERUSER_OID,
             )
             .filter(|_| CatalogScope { catalog: self, database, path: &[] }.has_built_in(oid, None))
         } else {
-            self.schemas(database).find(|own| own.oid == oid).and_then(|own| {
-                found(database, SecuredKind::Schema, "schema", &own.name, own.owner)
+            self.schemas(database).find(|schema| schema.oid == oid).and_then(|schema| {
+                found(database, SecuredKind::Schema, "schema", &schema.name, schema.owner)
             })
         }
     }
@@ -249,9 +249,9 @@ impl Catalog {
             .relations(database)
             .filter(|relation| relation.index().is_none())
             .map(Relation::oid)
-            .chain(self.routines(database).map(|own| own.oid))
-            .chain(self.types(database).map(|own| own.descriptor.definition.oid))
-            .chain(self.schemas(database).map(|own| own.oid));
+            .chain(self.routines(database).map(|routine| routine.oid))
+            .chain(self.types(database).map(|user_type| user_type.descriptor.definition.oid))
+            .chain(self.schemas(database).map(|schema| schema.oid));
         oids.chain([database]).filter_map(move |oid| self.secured(database, oid))
     }
 
@@ -274,7 +274,7 @@ impl Secured {
 
     /// The stored list, or the default.
     pub fn list(&self, protection: Option<&Protection>, column: i16) -> Vec<AclItem> {
-        match protection.and_then(|own| own.lists.get(&column)) {
+        match protection.and_then(|protection| protection.lists.get(&column)) {
             Some(list) => privilege::merged(list.iter().map(|item| AclItem {
                 grantee: self.stored(item.grantee),
                 grantor: self.stored(item.grantor),
@@ -287,7 +287,8 @@ impl Secured {
             ]
             .concat(),
             None if let Some(role) = self.restricted_to() => privilege::merged(
-                [privilege::OWNER, role].map(|own| AclItem::from_owner(own, privilege::EXECUTE)),
+                [privilege::OWNER, role]
+                    .map(|grantee| AclItem::from_owner(grantee, privilege::EXECUTE)),
             ),
             None => self.kind.default_list(),
         }
@@ -346,7 +347,7 @@ impl Catalog {
         let relation = self.relation_by_oid(oid).map_or("", Relation::name);
         self.column_names(oid)
             .into_iter()
-            .find(|(_, own)| *own == name)
+            .find(|(_, column_name)| *column_name == name)
             .map(|(number, _)| number)
             .ok_or_else(|| {
                 SqlError::new(

@@ -186,8 +186,8 @@ impl Catalog {
 
     /// Returns the type of the rows of a table or view.
     pub fn row_type(&self, oid: u32) -> Option<DataType> {
-        if let Some(own) = super::system_views::by_type(oid) {
-            return Some(own.row_type());
+        if let Some(view) = super::system_views::by_type(oid) {
+            return Some(view.row_type());
         }
         Some(DataType::Row(match self.relation_by_oid(oid)? {
             Relation::Table(table) => table.row_type(),
@@ -238,7 +238,7 @@ impl Catalog {
 
     /// Returns a relation by its number.
     pub fn relation_by_oid(&self, oid: u32) -> Option<&Relation> {
-        self.holder_of(oid).relations.get(&oid).map(|own| self.with_columns(own))
+        self.holder_of(oid).relations.get(&oid).map(|relation| self.with_columns(relation))
     }
 
     /// Returns a table by its number.
@@ -285,9 +285,9 @@ impl Catalog {
     /// Returns all relations of a database, ordered by schema and name.
     pub fn relations(&self, database: u32) -> impl Iterator<Item = &Relation> {
         self.names
-            .after(move |own| own.0 < database)
-            .map(|(_, own)| own)
-            .take_while(move |own| own.database() == database)
+            .after(move |key| key.0 < database)
+            .map(|(_, relation)| relation)
+            .take_while(move |relation| relation.database() == database)
     }
 
     /// Returns all tables of a database.
@@ -301,7 +301,7 @@ impl Catalog {
     /// Returns the tables of a database, and its views with defaults or triggers in the same form.
     pub fn tables_and_views(&self, database: u32) -> impl Iterator<Item = &Rc<TableDescriptor>> {
         self.tables(database)
-            .chain(self.view_tables.values().filter(move |own| own.database == database))
+            .chain(self.view_tables.values().filter(move |table| table.database == database))
     }
 
     /// Returns one of [`Self::tables_and_views`] by its number.
@@ -334,9 +334,9 @@ impl Catalog {
 
     /// Returns all schemas of a database, ordered by name.
     pub fn schemas(&self, database: u32) -> impl Iterator<Item = Rc<SchemaDescriptor>> {
-        let own = self.schemas.after(move |own| own.0 < database).map(|(key, _)| key);
-        let own = own.take_while(|(known, _)| *known == database);
-        let mut names: Vec<&str> = own.map(|(_, name)| name.as_str()).collect();
+        let later_keys = self.schemas.after(move |key| key.0 < database).map(|(key, _)| key);
+        let database_keys = later_keys.take_while(|(known, _)| *known == database);
+        let mut names: Vec<&str> = database_keys.map(|(_, name)| name.as_str()).collect();
         names.extend(BUILT_IN.map(|(name, ..)| name));
         names.sort_unstable();
         names.dedup();
@@ -345,13 +345,19 @@ impl Catalog {
 
     /// Whether a schema exists.
     pub fn has_schema(&self, database: u32, schema: &str) -> bool {
-        self.later().into_iter().chain([self]).any(|own| own.schema(database, schema).is_some())
+        self.later()
+            .into_iter()
+            .chain([self])
+            .any(|catalog| catalog.schema(database, schema).is_some())
     }
 
     /// Returns a user-defined type by its number. The number of its array type returns the same type.
     pub fn type_by_oid(&self, oid: u32) -> Option<&UserType> {
         if is_standard_domain(oid) {
-            return self.standard_domains().iter().find(|own| oid <= own.descriptor.definition.oid);
+            return self
+                .standard_domains()
+                .iter()
+                .find(|domain| oid <= domain.descriptor.definition.oid);
         }
         let of_array =
             || self.types.values().find(|known| known.descriptor.definition.array_oid == oid);

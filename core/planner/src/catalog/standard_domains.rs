@@ -32,13 +32,13 @@ const CHECKS: [(u32, &str, &str); 2] = [
 
 /// Returns the OID and the base type of the domain with a name.
 pub fn standard_domain(name: &str) -> Option<(u32, DataType)> {
-    let (_, oid, base, modifiers) = DOMAINS.iter().find(|own| own.0 == name)?;
+    let (_, oid, base, modifiers) = DOMAINS.iter().find(|domain| domain.0 == name)?;
     Some((*oid, DataType::from_sql_name(base, modifiers).ok()?))
 }
 
 /// Whether an OID is that of one of the domains, or of the type of its arrays.
 pub fn is_standard_domain(oid: u32) -> bool {
-    DOMAINS.iter().any(|own| own.1 == oid || own.1 - 1 == oid)
+    DOMAINS.iter().any(|domain| domain.1 == oid || domain.1 - 1 == oid)
 }
 
 /// Returns the collation of the domains with a base type. A `name` has "C" by itself.
@@ -50,7 +50,7 @@ impl Catalog {
     /// Returns the domains of `information_schema`. Their descriptors have the database 0.
     pub fn standard_domains(&self) -> &[UserType] {
         self.standard_domains
-            .get_or_init(|| DOMAINS.iter().filter_map(|own| described(own.0)).collect())
+            .get_or_init(|| DOMAINS.iter().filter_map(|domain| described(domain.0)).collect())
     }
 
     /// Returns the types of a database that have a name, in any schema.
@@ -59,9 +59,9 @@ impl Catalog {
         database: u32,
         name: &str,
     ) -> impl Iterator<Item = &'a UserType> {
-        let standard = standard_domain(name).and_then(|own| self.type_by_oid(own.0));
+        let standard = standard_domain(name).and_then(|domain| self.type_by_oid(domain.0));
         self.types(database)
-            .filter(move |own| own.descriptor.definition.name == name)
+            .filter(move |user_type| user_type.descriptor.definition.name == name)
             .chain(standard)
     }
 }
@@ -69,8 +69,11 @@ impl Catalog {
 fn described(name: &str) -> Option<UserType> {
     let (oid, ty) = standard_domain(name)?;
     let stored = |text: &str| StoredSql { text: text.to_owned(), ..StoredSql::default() };
-    let checks = CHECKS.iter().filter(|own| own.0 == oid).map(|(_, name, text)| {
-        let (mut expr, name) = (stored(text), (*name).to_owned());
+
+    // Build the checks of the domain. Each reads the value as column 0.
+    let checks = CHECKS.iter().filter(|check| check.0 == oid).map(|(_, name, text)| {
+        let mut expr = stored(text);
+        let name = (*name).to_owned();
         expr.resolved.columns.insert(1, Some(0));
         CheckDescriptor {
             oid: oid + 1,
@@ -81,6 +84,8 @@ fn described(name: &str) -> Option<UserType> {
             no_inherit: false,
         }
     });
+
+    // The timestamp domain has two fractional digits and a default.
     let is_time = ty.category() == b'D';
     let domain = DomainDefinition {
         base: ty.clone(),
@@ -90,7 +95,8 @@ fn described(name: &str) -> Option<UserType> {
         default: is_time.then(|| stored("CURRENT_TIMESTAMP(2)")),
         checks: checks.collect(),
     };
-    let (schema, name) = (INFORMATION_SCHEMA.to_owned(), name.to_owned());
+    let schema = INFORMATION_SCHEMA.to_owned();
+    let name = name.to_owned();
     let descriptor = TypeDescriptor {
         database: 0,
         owner: SUPERUSER_OID,

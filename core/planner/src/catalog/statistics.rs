@@ -76,7 +76,11 @@ pub fn expression_id(expression: &(StoredSql, DataType)) -> (u16, u32) {
 impl TableStatistics {
     /// Returns the position of a column in `columns`, unless it is new or its type has changed.
     pub fn position(&self, column: &ColumnDescriptor) -> Option<usize> {
-        self.columns.binary_search_by_key(&(column.id, column.ty.oid()), |own| own.column).ok()
+        self.columns
+            .binary_search_by_key(&(column.id, column.ty.oid()), |column_statistics| {
+                column_statistics.column
+            })
+            .ok()
     }
 
     fn is_similar(&self, other: &Self) -> bool {
@@ -140,47 +144,49 @@ impl StatisticsCache {
     /// Like [`Self::analyzed`], but has only a number of rows if most rows are newer than the analysis.
     pub fn current(&self, table: u32) -> Option<Arc<TableStatistics>> {
         let tables = self.tables.lock();
-        let own = tables.get(&table)?;
-        let rows = own.statistics.as_ref().map_or(0.0, |known| known.rows);
-        if CHANGES_MIN + 2.0 * rows < own.added {
+        let activity = tables.get(&table)?;
+        let rows = activity.statistics.as_ref().map_or(0.0, |known| known.rows);
+        if CHANGES_MIN + 2.0 * rows < activity.added {
             return Some(Arc::new(TableStatistics {
                 table,
-                rows: rows + own.added,
+                rows: rows + activity.added,
                 ..TableStatistics::default()
             }));
         }
-        own.statistics.clone()
+        activity.statistics.clone()
     }
 
     /// Counts committed changes.
     pub fn count(&self, table: u32, [inserted, updated, deleted, truncated]: RowCounts) {
         let mut tables = self.tables.lock();
-        let (own, written) = (tables.entry(table).or_default(), inserted + updated + deleted);
-        own.changed += (written + truncated).cast_signed() as f64;
-        own.added += (inserted.cast_signed() - (deleted + truncated).cast_signed()) as f64;
-        own.counters.inserted += inserted;
-        own.counters.updated += updated;
-        own.counters.deleted += deleted;
-        own.counters.since_analysis += written;
+        let activity = tables.entry(table).or_default();
+        let written = inserted + updated + deleted;
+        activity.changed += (written + truncated).cast_signed() as f64;
+        activity.added += (inserted.cast_signed() - (deleted + truncated).cast_signed()) as f64;
+        activity.counters.inserted += inserted;
+        activity.counters.updated += updated;
+        activity.counters.deleted += deleted;
+        activity.counters.since_analysis += written;
     }
 
     /// Counts an analysis by this node.
     pub fn count_analysis(&self, table: u32, is_automatic: bool, now: Wall) {
         let mut tables = self.tables.lock();
-        let own = &mut tables.entry(table).or_default().counters;
-        let kind = if is_automatic { &mut own.automatic } else { &mut own.manual };
+        let counters = &mut tables.entry(table).or_default().counters;
+        let kind = if is_automatic { &mut counters.automatic } else { &mut counters.manual };
         *kind = (kind.0 + 1, Some(now));
     }
 
     /// Estimates the rows of a table: those of the last analysis, with this node's changes since then.
     pub fn live_rows(&self, table: u32) -> u64 {
-        let rows =
-            |own: &TableActivity| own.statistics.as_ref().map_or(0.0, |it| it.rows) + own.added;
+        let rows = |activity: &TableActivity| {
+            activity.statistics.as_ref().map_or(0.0, |statistics| statistics.rows) + activity.added
+        };
         self.tables.lock().get(&table).map_or(0.0, rows) as u64
     }
 
     pub fn changes(&self, table: u32) -> ChangeCounters {
-        self.tables.lock().get(&table).map(|own| own.counters).unwrap_or_default()
+        self.tables.lock().get(&table).map(|activity| activity.counters).unwrap_or_default()
     }
 
     /// Returns the counters of a table's full scans, or those of an index.
@@ -190,12 +196,12 @@ impl StatisticsCache {
 
     /// Sets the counters of a table or an index to zero.
     pub fn reset_counters(&self, relation: u32) {
-        if let Some(own) = self.scans.lock().get(&relation) {
-            own.scans.set(0);
-            own.rows.set(0);
+        if let Some(scan_counters) = self.scans.lock().get(&relation) {
+            scan_counters.scans.set(0);
+            scan_counters.rows.set(0);
         }
-        if let Some(own) = self.tables.lock().get_mut(&relation) {
-            own.counters = ChangeCounters::default();
+        if let Some(activity) = self.tables.lock().get_mut(&relation) {
+            activity.counters = ChangeCounters::default();
         }
     }
 
@@ -203,8 +209,8 @@ impl StatisticsCache {
     pub fn observe(&self, table: u32, rows: f64) {
         if CHANGES_MIN + 2.0 * self.current(table).map_or(0.0, |known| known.rows) < rows {
             let mut tables = self.tables.lock();
-            let own = tables.entry(table).or_default();
-            (own.changed, own.added) = (own.changed + rows, own.added + rows);
+            let activity = tables.entry(table).or_default();
+            (activity.changed, activity.added) = (activity.changed + rows, activity.added + rows);
         }
     }
 
@@ -221,30 +227,30 @@ impl StatisticsCache {
     pub fn put(&self, new: TableStatistics) {
         let bytes = new.encode().len();
         let mut tables = self.tables.lock();
-        let own = tables.entry(new.table).or_default();
+        let activity = tables.entry(new.table).or_default();
         // Small steps add up, so the order of magnitude counts too.
-        if own.statistics.as_ref().is_none_or(|old| {
+        if activity.statistics.as_ref().is_none_or(|old| {
             !old.is_similar(&new)
                 || (old.rows as u64).checked_ilog2() != (new.rows as u64).checked_ilog2()
         }) {
             self.epoch.add(1);
         }
-        (own.statistics, own.changed, own.added) = (Some(Arc::new(new)), 0.0, 0.0);
-        own.counters.since_analysis = 0;
-        own.bytes = bytes;
+        (activity.statistics, activity.changed, activity.added) = (Some(Arc::new(new)), 0.0, 0.0);
+        activity.counters.since_analysis = 0;
+        activity.bytes = bytes;
     }
 
     /// Returns a table that should be analyzed now. It is not returned again before a pause.
     pub fn take_due(&self, now: Mono) -> Option<u32> {
         let mut tables = self.tables.lock();
-        let (table, own) = tables.iter_mut().find(|(_, own)| {
-            own.not_before <= now
+        let (table, activity) = tables.iter_mut().find(|(_, activity)| {
+            activity.not_before <= now
                 && CHANGES_MIN
-                    + SIGNIFICANT * own.statistics.as_ref().map_or(0.0, |known| known.rows)
-                    < own.changed
+                    + SIGNIFICANT * activity.statistics.as_ref().map_or(0.0, |known| known.rows)
+                    < activity.changed
         })?;
-        own.pause = (4 * own.pause).clamp(Duration::from_secs(4), PAUSE_MAX);
-        own.not_before = now + own.pause;
+        activity.pause = (4 * activity.pause).clamp(Duration::from_secs(4), PAUSE_MAX);
+        activity.not_before = now + activity.pause;
         Some(*table)
     }
 
@@ -257,7 +263,7 @@ impl StatisticsCache {
         self.tables
             .lock()
             .extract_if(.., |oid, _| catalog.table_by_oid(*oid).is_none())
-            .filter_map(|(_, own)| Some(own.statistics?.key()))
+            .filter_map(|(_, activity)| Some(activity.statistics?.key()))
             .collect()
     }
 }

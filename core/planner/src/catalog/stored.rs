@@ -137,13 +137,15 @@ impl StoredSql {
             .filter(|((_, ty, _), _)| {
                 matches!(*ty, oid::REGCLASS | oid::REGTYPE | oid::REGPROC | oid::REGPROCEDURE)
             })
-            .filter_map(|(_, own)| Some(u32::from_le_bytes(own.value[..].try_into().ok()?)));
+            .filter_map(|(_, literal)| {
+                Some(u32::from_le_bytes(literal.value[..].try_into().ok()?))
+            });
         let of_search = literals
             .iter()
             .filter(|((_, ty, _), _)| matches!(*ty, oid::REGCONFIG | oid::REGDICTIONARY));
-        let of_search = of_search.filter_map(|((_, ty, _), own)| {
+        let of_search = of_search.filter_map(|((_, ty, _), literal)| {
             let value =
-                decode_field(&mut Reader::new(&own.value), &DataType::compound(*ty)).ok()?;
+                decode_field(&mut Reader::new(&literal.value), &DataType::compound(*ty)).ok()?;
             value.get::<&Compound>().ok()?.text().parse::<u32>().ok()
         });
         let named = routines.values().copied().chain(types.values().map(|(oid, _)| *oid));
@@ -157,7 +159,11 @@ impl StoredSql {
 
     /// Moves the expression to a table in which its columns have other ids.
     pub fn move_columns(&mut self, id: impl Fn(u16) -> u16) {
-        self.resolved.columns.values_mut().flatten().for_each(|own| *own = id(*own));
+        self.resolved
+            .columns
+            .values_mut()
+            .flatten()
+            .for_each(|column_id| *column_id = id(*column_id));
     }
 
     /// Returns the present name, in `table`, of the column or whole row with this name in the text.
@@ -185,11 +191,12 @@ pub trait HasStoredSql: Clone {
 
 impl HasStoredSql for TableDescriptor {
     fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
-        let mut all: Vec<_> = self.columns.iter_mut().flat_map(|own| &mut own.default).collect();
+        let mut all: Vec<_> =
+            self.columns.iter_mut().flat_map(|column| &mut column.default).collect();
         all.extend(self.checks.iter_mut().map(|check| &mut check.expr));
         all.extend(self.indexes.iter_mut().flat_map(|index| index.options.stored_mut()));
         all.extend(self.triggers.iter_mut().flat_map(|trigger| &mut trigger.condition));
-        all.extend(self.materialized.iter_mut().map(|own| &mut own.view.query));
+        all.extend(self.materialized.iter_mut().map(|materialized| &mut materialized.view.query));
         all
     }
 }
@@ -210,14 +217,15 @@ impl HasStoredSql for ViewDescriptor {
 
 impl HasStoredSql for RoutineDescriptor {
     fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
-        self.parameters.iter_mut().flat_map(|own| &mut own.default).collect()
+        self.parameters.iter_mut().flat_map(|parameter| &mut parameter.default).collect()
     }
 }
 
 impl HasStoredSql for Protection {
     fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
         let policies = self.policies.iter_mut();
-        let conditions = policies.flat_map(|own| own.using.iter_mut().chain(&mut own.check));
+        let conditions =
+            policies.flat_map(|policy| policy.using.iter_mut().chain(&mut policy.check));
         conditions.map(|condition| &mut condition.view.query).collect()
     }
 }

@@ -54,12 +54,17 @@ static VIEWS: LazyLock<Vec<SystemRelation>> =
 
 fn parse(line: &'static str) -> Option<SystemRelation> {
     let mut parts = line.split('|');
-    let (name, oid, schema) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?);
+    let name = parts.next()?;
+    let oid = parts.next()?.parse().ok()?;
+    let schema = parts.next()?;
     let columns = parts.next()?.split(' ').filter_map(|column| {
         let (name, ty) = column.split_once(':')?;
         let (domain, base) = standard_domain(ty).unzip();
         // The views of earlier programs have stored these columns without a length.
-        Some(((name, base.map(|own| own.without_modifier()).or_else(|| data_type(ty))?), domain))
+        Some((
+            (name, base.map(|base_type| base_type.without_modifier()).or_else(|| data_type(ty))?),
+            domain,
+        ))
     });
     let (columns, domains) = columns.unzip();
     Some(SystemRelation { schema, name, oid, columns, domains })

@@ -26,8 +26,8 @@ impl<'a> CatalogScope<'a> {
 
     /// Whether a name refers to a built-in object.
     pub fn is_built_in(self, name: &ObjectName, built_in: (u32, &str)) -> bool {
-        let (oid, own) = built_in;
-        name.name().text == own
+        let (oid, built_in_name) = built_in;
+        name.name().text == built_in_name
             && self
                 .built_in_schema(oid)
                 .is_some_and(|schema| name.schema().is_none_or(|given| given.text == schema))
@@ -40,8 +40,8 @@ impl<'a> CatalogScope<'a> {
     /// 42704 if there is none.
     pub fn search_object(self, ty: u32, name: &ObjectName) -> Result<u32, SqlError> {
         let built_in = built_in_objects(ty)
-            .find(|own| self.is_built_in(name, (own.0, &own.1)))
-            .map(|own| own.0);
+            .find(|object| self.is_built_in(name, (object.0, &object.1)))
+            .map(|object| object.0);
         built_in
             .or_else(|| Some(self.linguistic(kind_of(ty), name)?.oid))
             .ok_or_else(|| missing_object(ty, &name.to_string()))
@@ -49,20 +49,23 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the name by which the session finds an object.
     pub fn shown_search_object(self, ty: u32, oid: u32) -> Option<String> {
-        if let Some((_, name)) = built_in_objects(ty).find(|own| own.0 == oid) {
+        if let Some((_, name)) = built_in_objects(ty).find(|object| object.0 == oid) {
             return Some(
                 self.extension_schema(oid)
                     .map_or(name.clone(), |schema| self.qualified(schema, &name)),
             );
         }
-        self.form(oid).filter(|own| own.linguistic_kind() == Some(kind_of(ty)))?;
+        self.form(oid).filter(|form| form.linguistic_kind() == Some(kind_of(ty)))?;
         Some(self.shown_unless_hidden(self.catalog.routine(oid)?, |name| {
             self.search_object(ty, name).ok()
         }))
     }
 
     fn form(self, oid: u32) -> Option<&'a RoutineForm> {
-        self.catalog.routine(oid).filter(|own| own.database == self.database).map(|own| &own.form)
+        self.catalog
+            .routine(oid)
+            .filter(|routine| routine.database == self.database)
+            .map(|routine| &routine.form)
     }
 
     /// Returns the mapping of a configuration.
@@ -71,13 +74,14 @@ impl<'a> CatalogScope<'a> {
     ///
     /// 42704 if there is none with this OID.
     pub fn mapping(self, oid: u32) -> Result<StoredMapping, SqlError> {
-        if let Some(RoutineForm::Configuration(own)) = self.form(oid) {
-            return Ok(own.clone());
+        if let Some(RoutineForm::Configuration(mapping)) = self.form(oid) {
+            return Ok(mapping.clone());
         }
-        let own = TextDictionary::built_in().find(|own| own.configuration() == Some(oid));
-        let own = own.ok_or_else(|| missing_object(REGCONFIG, &oid.to_string()))?;
+        let dictionary =
+            TextDictionary::built_in().find(|dictionary| dictionary.configuration() == Some(oid));
+        let dictionary = dictionary.ok_or_else(|| missing_object(REGCONFIG, &oid.to_string()))?;
         Ok((1..=CLASSES.len() as u8)
-            .filter_map(|class| Some((class, vec![own.for_class(class)?.oid])))
+            .filter_map(|class| Some((class, vec![dictionary.for_class(class)?.oid])))
             .collect())
     }
 
@@ -91,7 +95,7 @@ impl<'a> CatalogScope<'a> {
             return TextDictionary::new(oid, *template, options);
         }
         TextDictionary::built_in()
-            .find(|own| own.oid == oid)
+            .find(|dictionary| dictionary.oid == oid)
             .ok_or_else(|| missing_object(REGDICTIONARY, &oid.to_string()))
     }
 }

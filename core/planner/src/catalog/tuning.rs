@@ -73,8 +73,9 @@ impl Catalog {
         &self,
         database: u32,
     ) -> impl Iterator<Item = (&Rc<TableDescriptor>, &StatisticsObject)> {
-        self.tables(database)
-            .flat_map(|table| table.tuning.statistics.iter().map(move |own| (table, own)))
+        self.tables(database).flat_map(|table| {
+            table.tuning.statistics.iter().map(move |statistics| (table, statistics))
+        })
     }
 
     /// Returns the one with a name in a schema.
@@ -84,8 +85,9 @@ impl Catalog {
         schema: &str,
         name: &str,
     ) -> Option<(&Rc<TableDescriptor>, &StatisticsObject)> {
-        self.statistics_objects(database)
-            .find(|(table, own)| own.name == name && own.schema_in(table, self) == schema)
+        self.statistics_objects(database).find(|(table, statistics)| {
+            statistics.name == name && statistics.schema_in(table, self) == schema
+        })
     }
 }
 
@@ -93,14 +95,15 @@ impl StatisticsObject {
     /// Whether it names the column with an id.
     pub fn reads(&self, id: u16) -> bool {
         self.columns.contains(&id)
-            || self.expressions.iter().flat_map(StoredSql::columns).any(|own| own == id)
+            || self.expressions.iter().flat_map(StoredSql::columns).any(|column_id| column_id == id)
     }
 
     /// Returns the name of its schema.
     pub fn schema_in(&self, table: &TableDescriptor, catalog: &Catalog) -> String {
-        let own =
-            self.schema.and_then(|oid| catalog.schemas(table.database).find(|own| own.oid == oid));
-        own.as_ref().map_or(&table.schema, |own| &own.name).clone()
+        let schema = self
+            .schema
+            .and_then(|oid| catalog.schemas(table.database).find(|schema| schema.oid == oid));
+        schema.as_ref().map_or(&table.schema, |schema| &schema.name).clone()
     }
 }
 

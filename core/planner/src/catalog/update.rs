@@ -64,9 +64,9 @@ impl Catalog {
 
     /// Whether a table or a type contains the type with an OID.
     pub fn is_stored_type(&self, oid: u32) -> bool {
-        let users = self.source.users.after(|(used, _)| *used < oid).map(|own| &own.0);
+        let users = self.source.users.after(|(used, _)| *used < oid).map(|key| &key.0);
         users
-            .take_while(|own| own.0 == oid)
+            .take_while(|key| key.0 == oid)
             .any(|(_, id)| matches!(TABLES[id.0], SystemTable::Tables | SystemTable::Types))
     }
 
@@ -129,6 +129,7 @@ impl Catalog {
 
     /// Adds or removes a row and its objects. Returns the OIDs that it defines.
     fn set_row(&mut self, id: &RowId, row: &Bytes, is_added: bool) -> Result<Vec<u32>, CodecError> {
+        // Decode the row and add or remove its object. Collect the OIDs that it defines and uses.
         let mut links = RowLinks::default();
         let charge = match TABLES[id.0] {
             SystemTable::Types => {
@@ -154,7 +155,9 @@ impl Catalog {
             }
             SystemTable::Views => {
                 let mut view = ViewDescriptor::decode(row)?;
-                view.columns.iter_mut().for_each(|own| self.complete(&mut own.ty, &mut links));
+                view.columns
+                    .iter_mut()
+                    .for_each(|column| self.complete(&mut column.ty, &mut links));
                 links.defines.push(view.oid);
                 let has_parts =
                     !view.settings.defaults.is_empty() || !view.settings.triggers.is_empty();
@@ -169,19 +172,25 @@ impl Catalog {
                 charge
             }
             SystemTable::Routines => {
-                let mut own = RoutineDescriptor::decode(row)?;
-                own.parameters.iter_mut().for_each(|it| self.complete(&mut it.ty, &mut links));
-                self.complete(&mut own.returns, &mut links);
-                links.defines.push(own.database);
-                if !own.form.is_callable() && own.form.linguistic_kind().is_none() {
-                    self.operators.set(own.oid, is_added.then_some(own.oid));
+                let mut routine = RoutineDescriptor::decode(row)?;
+                routine
+                    .parameters
+                    .iter_mut()
+                    .for_each(|parameter| self.complete(&mut parameter.ty, &mut links));
+                self.complete(&mut routine.returns, &mut links);
+                links.defines.push(routine.database);
+                if !routine.form.is_callable() && routine.form.linguistic_kind().is_none() {
+                    self.operators.set(routine.oid, is_added.then_some(routine.oid));
                 }
-                let charge = RowCharge::defining(own.oid, own.owner, own.parameters.len());
-                self.routines.set(own.oid, is_added.then(|| Rc::new(own)));
+                let charge =
+                    RowCharge::defining(routine.oid, routine.owner, routine.parameters.len());
+                self.routines.set(routine.oid, is_added.then(|| Rc::new(routine)));
                 charge
             }
             table => self.set_independent(table, &id.1, row, is_added)?, // they have no links
         };
+
+        // Update the usage, the stored rows and the users of each OID.
         self.usage.set(charge, row.len(), is_added);
         self.source.rows.set(id.clone(), is_added.then(|| row.clone()));
         for oid in links.uses {
@@ -200,48 +209,55 @@ impl Catalog {
         let charge;
         match table {
             SystemTable::Databases => {
-                let own = DatabaseDescriptor::decode(row)?;
-                charge = RowCharge::defining(own.oid, own.owner, 0);
-                let collation = own.collation.clone().filter(|_| is_added);
-                self.default_collations.set(own.oid, collation.map(Rc::new));
-                self.databases.set(own.name.clone(), is_added.then(|| Rc::new(own)));
+                let database = DatabaseDescriptor::decode(row)?;
+                charge = RowCharge::defining(database.oid, database.owner, 0);
+                let collation = database.collation.clone().filter(|_| is_added);
+                self.default_collations.set(database.oid, collation.map(Rc::new));
+                self.databases.set(database.name.clone(), is_added.then(|| Rc::new(database)));
             }
             SystemTable::Principals => {
-                let own = Principal::decode(row)?;
-                charge = RowCharge::to(own.oid);
-                Rc::make_mut(&mut self.security).roles.set(own.oid, is_added.then(|| Rc::new(own)));
+                let principal = Principal::decode(row)?;
+                charge = RowCharge::to(principal.oid);
+                Rc::make_mut(&mut self.security)
+                    .roles
+                    .set(principal.oid, is_added.then(|| Rc::new(principal)));
             }
             SystemTable::Protections => {
-                let own = Protection::decode(row)?;
-                let (database, object, _) = own.of;
+                let protection = Protection::decode(row)?;
+                let (database, object, _) = protection.of;
                 charge = RowCharge::to(if object < FIRST_USER_OID { database } else { object });
-                Rc::make_mut(&mut self.security).protections.set(own.of, is_added.then_some(own));
+                Rc::make_mut(&mut self.security)
+                    .protections
+                    .set(protection.of, is_added.then_some(protection));
             }
             SystemTable::Schemas => {
-                let own = SchemaDescriptor::decode(row)?;
+                let schema = SchemaDescriptor::decode(row)?;
                 // A built-in schema has the same OID in all databases.
-                charge = if own.oid < FIRST_USER_OID {
-                    RowCharge::to(own.database)
+                charge = if schema.oid < FIRST_USER_OID {
+                    RowCharge::to(schema.database)
                 } else {
-                    RowCharge::defining(own.oid, own.owner, 0)
+                    RowCharge::defining(schema.oid, schema.owner, 0)
                 };
-                self.schemas.set((own.database, own.name.clone()), is_added.then(|| Rc::new(own)));
+                self.schemas
+                    .set((schema.database, schema.name.clone()), is_added.then(|| Rc::new(schema)));
             }
             SystemTable::Sequences => {
-                let own = SequenceDescriptor::decode(row)?;
-                charge = RowCharge::defining(own.oid, own.owner, 0);
-                self.set_relation(Relation::Sequence(Rc::new(own)), is_added);
+                let sequence = SequenceDescriptor::decode(row)?;
+                charge = RowCharge::defining(sequence.oid, sequence.owner, 0);
+                self.set_relation(Relation::Sequence(Rc::new(sequence)), is_added);
             }
             SystemTable::Comments => {
-                let own = CommentDescriptor::decode(row)?;
-                charge = RowCharge::to(own.author);
-                self.comments
-                    .set((own.object, own.class, own.part), is_added.then(|| Rc::new(own)));
+                let comment = CommentDescriptor::decode(row)?;
+                charge = RowCharge::to(comment.author);
+                self.comments.set(
+                    (comment.object, comment.class, comment.part),
+                    is_added.then(|| Rc::new(comment)),
+                );
             }
             SystemTable::Extensions => {
-                let own = ExtensionDescriptor::decode(row)?;
-                charge = RowCharge::to(own.database);
-                self.extensions.set(key.clone(), is_added.then(|| Rc::new(own)));
+                let extension = ExtensionDescriptor::decode(row)?;
+                charge = RowCharge::to(extension.database);
+                self.extensions.set(key.clone(), is_added.then(|| Rc::new(extension)));
             }
             SystemTable::DefaultSettings => {
                 let setting = DefaultSetting::decode(row)?;
@@ -250,9 +266,9 @@ impl Catalog {
                 self.settings.set(key.clone(), is_added.then_some(setting));
             }
             SystemTable::Lineage => {
-                let own = TableLineage::decode(row)?;
-                charge = RowCharge::to(own.table);
-                self.lineage.set(own.table, is_added.then(|| Rc::new(own)));
+                let lineage = TableLineage::decode(row)?;
+                charge = RowCharge::to(lineage.table);
+                self.lineage.set(lineage.table, is_added.then(|| Rc::new(lineage)));
             }
             _ => unreachable!("{table:?} has links, or is no part of a snapshot"), // see `TABLES`
         }
@@ -274,21 +290,25 @@ impl Catalog {
     }
 
     fn set_type(&mut self, mut descriptor: TypeDescriptor, is_added: bool, links: &mut RowLinks) {
-        let own = descriptor.definition.clone();
-        links.defines.extend([own.oid, own.array_oid, descriptor.database]);
+        let definition = descriptor.definition.clone();
+        links.defines.extend([definition.oid, definition.array_oid, descriptor.database]);
         let ty = match &mut descriptor.shape {
-            TypeShape::Enum => DataType::Enum(Arc::new(own)),
-            TypeShape::Range(range) => self.pair_range(own, range, links),
+            TypeShape::Enum => DataType::Enum(Arc::new(definition)),
+            TypeShape::Range(range) => self.pair_range(definition, range, links),
             TypeShape::Domain(domain) => {
                 self.complete(&mut domain.base, links);
                 domain.base.clone()
             }
             TypeShape::Composite(fields) => {
                 fields.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
-                let EnumType { oid, array_oid, schema, name, .. } = own;
-                let (fields, gaps) = (fields.clone(), descriptor.gaps.clone());
+                let EnumType { oid, array_oid, schema, name, .. } = definition;
+                let fields = fields.clone();
+                let gaps = descriptor.gaps.clone();
                 let rules = TypeRules::of_fields(
-                    descriptor.field_rules.iter().map(|own| TypeRules { collation: None, ..*own }),
+                    descriptor
+                        .field_rules
+                        .iter()
+                        .map(|rules| TypeRules { collation: None, ..*rules }),
                 );
                 DataType::Row(Arc::new(RowType {
                     fields,
@@ -308,19 +328,19 @@ impl Catalog {
     /// Returns a range or multirange type. The other type of its pair gets its present name.
     fn pair_range(
         &mut self,
-        own: EnumType,
+        definition: EnumType,
         range: &mut RangeDefinition,
         links: &mut RowLinks,
     ) -> DataType {
         self.complete(&mut range.bound, links);
         links.defines.push(range.partner);
-        let (partner, is_multirange) =
-            (self.types.get(&range.partner).cloned(), range.is_multirange);
+        let partner = self.types.get(&range.partner).cloned();
+        let is_multirange = range.is_multirange;
         let other = partner.as_ref().map_or_else(
             || EnumType::unresolved(range.partner),
             |known| known.descriptor.definition.clone(),
         );
-        let names = if is_multirange { [other, own] } else { [own, other] };
+        let names = if is_multirange { [other, definition] } else { [definition, other] };
         let ty =
             DefinedRange { names, bound: range.bound.clone(), domain: range.domain, is_multirange };
         self.types.set(
@@ -332,7 +352,7 @@ impl Catalog {
 
     fn complete_table(&self, mut table: TableDescriptor, links: &mut RowLinks) -> TableDescriptor {
         table.columns.iter_mut().for_each(|column| self.complete(&mut column.ty, links));
-        let key = table.partitioning.iter_mut().map(|own| &mut own.key);
+        let key = table.partitioning.iter_mut().map(|partitioning| &mut partitioning.key);
         for options in table.indexes.iter_mut().chain(key).map(|index| &mut index.options) {
             options.expressions.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
             if options.predicate.is_some() || !options.expressions.is_empty() {
@@ -340,10 +360,11 @@ impl Catalog {
                 links.uses.push(table.database);
             }
         }
-        if let Some(own) = table.converted_bounds(false) {
-            table.partitioning = Some(Box::new(own));
+        if let Some(partitioning) = table.converted_bounds(false) {
+            table.partitioning = Some(Box::new(partitioning));
         }
-        let columns = table.materialized.iter_mut().flat_map(|own| &mut own.view.columns);
+        let columns =
+            table.materialized.iter_mut().flat_map(|materialized| &mut materialized.view.columns);
         columns.for_each(|column| self.complete(&mut column.ty, links));
         table
     }

@@ -20,38 +20,39 @@ impl ColumnDescriptor {
 impl TableDescriptor {
     /// Returns the checks, indexes, triggers and statistics objects: OID, kind, name, and the OIDs that each uses.
     pub fn parts(&self) -> impl Iterator<Item = (u32, &'static str, &str, Vec<u32>)> {
-        let checks = self
-            .checks
-            .iter()
-            .map(|own| (own.oid, "constraint", own.name.as_str(), own.expr.uses().collect()));
-        let indexes = self.indexes.iter().map(|own| {
+        let checks = self.checks.iter().map(|check| {
+            (check.oid, "constraint", check.name.as_str(), check.expr.uses().collect())
+        });
+        let indexes = self.indexes.iter().map(|index| {
             (
-                own.oid,
+                index.oid,
                 "index",
-                own.name.as_str(),
-                own.options
+                index.name.as_str(),
+                index
+                    .options
                     .stored()
                     .flat_map(StoredSql::uses)
-                    .chain(own.options.tuning.collations.values().copied())
+                    .chain(index.options.tuning.collations.values().copied())
                     .collect(),
             )
         });
-        let triggers = self.triggers.iter().map(|own| {
+        let triggers = self.triggers.iter().map(|trigger| {
             (
-                own.oid,
+                trigger.oid,
                 "trigger",
-                own.name.as_str(),
-                own.condition
+                trigger.name.as_str(),
+                trigger
+                    .condition
                     .iter()
                     .flat_map(StoredSql::uses)
-                    .chain([own.function])
-                    .chain(own.clauses.referenced)
+                    .chain([trigger.function])
+                    .chain(trigger.clauses.referenced)
                     .collect(),
             )
         });
-        let statistics = self.tuning.statistics.iter().map(|own| {
-            let uses = own.expressions.iter().flat_map(StoredSql::uses).collect();
-            (own.oid, "statistics object", own.name.as_str(), uses)
+        let statistics = self.tuning.statistics.iter().map(|object| {
+            let uses = object.expressions.iter().flat_map(StoredSql::uses).collect();
+            (object.oid, "statistics object", object.name.as_str(), uses)
         });
         checks.chain(indexes).chain(triggers).chain(statistics)
     }
@@ -63,15 +64,20 @@ impl RoutineDescriptor {
         let types = self
             .parameters
             .iter()
-            .map(|own| &own.ty)
+            .map(|parameter| &parameter.ty)
             .chain([&self.returns])
             .filter_map(DataType::user_oid);
         types
-            .chain(self.parameters.iter().filter_map(|own| own.domain))
+            .chain(self.parameters.iter().filter_map(|parameter| parameter.domain))
             .chain(self.domain)
             .chain(self.form.uses())
             .chain(self.standard_body().iter().flat_map(StoredSql::uses))
-            .chain(self.parameters.iter().flat_map(|own| &own.default).flat_map(StoredSql::uses))
+            .chain(
+                self.parameters
+                    .iter()
+                    .flat_map(|parameter| &parameter.default)
+                    .flat_map(StoredSql::uses),
+            )
             .collect()
     }
 }
@@ -81,20 +87,20 @@ impl TypeDescriptor {
     pub fn uses(&self) -> Vec<u32> {
         match &self.shape {
             TypeShape::Enum => Vec::new(),
-            TypeShape::Range(own) if own.is_multirange => vec![own.partner],
-            TypeShape::Range(own) => own
+            TypeShape::Range(range) if range.is_multirange => vec![range.partner],
+            TypeShape::Range(range) => range
                 .bound
                 .user_oid()
                 .into_iter()
-                .chain(own.domain)
-                .chain([own.difference])
+                .chain(range.domain)
+                .chain([range.difference])
                 .filter(|oid| FIRST_USER_OID <= *oid)
                 .collect(),
             TypeShape::Composite(fields) => {
                 let domains = self
                     .field_rules
                     .iter()
-                    .flat_map(|own| [own.domain, own.collation])
+                    .flat_map(|rules| [rules.domain, rules.collation])
                     .flatten()
                     .filter(|oid| FIRST_USER_OID <= *oid);
                 fields.iter().filter_map(|(_, ty)| ty.user_oid()).chain(domains).collect()
@@ -120,17 +126,21 @@ impl Catalog {
         } else if let Some(view) = self.view_by_oid(row.oid) {
             return view.settings.collations.get(&at).copied();
         }
-        let own =
-            self.types.get(&row.oid).and_then(|own| own.descriptor.field_rules.get(at)?.collation);
-        own.or_else(|| self.domain_collation(row.rules_at(at).domain))
+        let declared_collation = self
+            .types
+            .get(&row.oid)
+            .and_then(|user_type| user_type.descriptor.field_rules.get(at)?.collation);
+        declared_collation.or_else(|| self.domain_collation(row.rules_at(at).domain))
     }
 
     /// Returns the OID of the range type to which a multirange type or a constructor belongs.
     pub fn range_of_part(&self, oid: u32) -> Option<u32> {
-        if let Some(own) = self.routine(oid).filter(|own| own.form == RoutineForm::Constructor) {
-            return Some(own.returns.range_family()?.range.oid());
+        if let Some(constructor) =
+            self.routine(oid).filter(|routine| routine.form == RoutineForm::Constructor)
+        {
+            return Some(constructor.returns.range_family()?.range.oid());
         }
-        let TypeShape::Range(own) = &self.types.get(&oid)?.descriptor.shape else { return None };
-        own.is_multirange.then_some(own.partner)
+        let TypeShape::Range(range) = &self.types.get(&oid)?.descriptor.shape else { return None };
+        range.is_multirange.then_some(range.partner)
     }
 }

@@ -63,24 +63,27 @@ impl IndexOptions {
     /// Whether it is a vector index. It has no stored entries (`docs/decisions/0970-vector-indexes.md`).
     #[inline]
     pub fn is_approximate(&self) -> bool {
-        self.method.as_ref().is_some_and(|name| VECTOR_METHODS.iter().any(|own| own.1 == name))
+        self.method
+            .as_ref()
+            .is_some_and(|name| VECTOR_METHODS.iter().any(|method| method.1 == name))
     }
 
     /// Returns the operator class of a vector index.
     pub fn vector_class(&self) -> Option<VectorClass> {
-        let (method, name) = (self.method.as_deref()?, self.classes.first()?.as_deref());
-        VectorClass::all().find(|own| {
-            own.method.1 == method && name.map_or(own.is_default, |name| own.name == name)
+        let method = self.method.as_deref()?;
+        let name = self.classes.first()?.as_deref();
+        VectorClass::all().find(|class| {
+            class.method.1 == method && name.map_or(class.is_default, |name| class.name == name)
         })
     }
 
     /// Returns the storage parameters `m`, `ef_construction` and `lists`.
     pub fn vector_parameters(&self) -> [usize; 3] {
         [("m", 16), ("ef_construction", 64), ("lists", 100)].map(|(name, default)| {
-            let given = self.tuning.parameters.iter().find(|own| own.0 == name);
+            let given = self.tuning.parameters.iter().find(|parameter| parameter.0 == name);
             given
-                .and_then(|own| own.1.trim().parse::<f64>().ok())
-                .map_or(default, |own| own.round() as usize)
+                .and_then(|parameter| parameter.1.trim().parse::<f64>().ok())
+                .map_or(default, |number| number.round() as usize)
         })
     }
 }

@@ -28,7 +28,10 @@ pub struct ViewSettings {
 impl ViewSettings {
     /// Returns the value of an option, if it is set.
     pub fn option(&self, name: &str) -> Option<&str> {
-        self.options.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+        self.options
+            .iter()
+            .find(|(option_name, _)| option_name == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Whether a boolean option is set to true.
@@ -47,6 +50,8 @@ impl ViewSettings {
 
     /// Whether an INSTEAD OF trigger performs an event.
     pub fn replaces(&self, event: u8) -> bool {
-        self.triggers.iter().any(|own| own.kind.has(TriggerKind::INSTEAD) && own.kind.has(event))
+        self.triggers
+            .iter()
+            .any(|trigger| trigger.kind.has(TriggerKind::INSTEAD) && trigger.kind.has(event))
     }
 }

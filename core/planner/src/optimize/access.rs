@@ -64,7 +64,8 @@ pub(super) struct IndexConditions<'a> {
 /// Returns an expression in which those of an index are columns, from [`FIRST_EXPRESSION`] on.
 /// If the index contains sort keys, the column of such a key stands for the sort key. Its string is then no plain column.
 pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, Expr> {
-    let (mut expr, rules) = (over_expressions(index, expr), &index.options.collation.rules);
+    let mut expr = over_expressions(index, expr);
+    let rules = &index.options.collation.rules;
     if rules.is_empty() {
         return expr;
     }
@@ -72,14 +73,15 @@ pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, 
         rules
             .iter()
             .find(|(at, _)| usize::from(index.columns[**at].column) == column)
-            .map(|own| own.1.as_str())
+            .map(|entry| entry.1.as_str())
     };
     let mut open = vec![expr.to_mut()];
     while let Some(part) = open.pop() {
         if let Expr::Call { function: FunctionId::SORT_KEY, args, .. } = &*part
             && let [value, Expr::Const(rule, _)] = &args[..]
-            && let Some(column) = column_of(value)
-                .filter(|at| rule_of(*at).is_some_and(|own| rule.as_str() == Some(own)))
+            && let Some(column) = column_of(value).filter(|at| {
+                rule_of(*at).is_some_and(|index_rule| rule.as_str() == Some(index_rule))
+            })
         {
             *part = Expr::Column(column);
         } else if matches!(part, Expr::Column(at) if rule_of(*at).is_some()) {
@@ -126,10 +128,13 @@ impl<'a> IndexConditions<'a> {
         lowering: Lowering<'_>,
     ) -> Option<Self> {
         let types = KeyTypes(table, &index.options.expressions);
-        let mut own = Self { at, index, types, conjuncts: conjuncts.into(), implied: Vec::new() };
+        let mut conditions =
+            Self { at, index, types, conjuncts: conjuncts.into(), implied: Vec::new() };
         if index.options.is_plain() {
-            return Some(own);
+            return Some(conditions);
         }
+
+        // An index that is being built, is outdated or has a stale collation cannot be used.
         let (keys, predicate) = &index
             .options
             .bound
@@ -137,11 +142,15 @@ impl<'a> IndexConditions<'a> {
             .get()
             .filter(|_| index.options.build.is_none() && !index.options.collation.is_stale())?
             .normalized;
+
+        // The conditions must imply the predicate of a partial index. Note those that it implies in turn.
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();
-            own.implied = (0..all.len()).filter(|at| predicate.implies(&all[*at])).collect();
+            conditions.implied = (0..all.len()).filter(|at| predicate.implies(&all[*at])).collect();
             conjuncts::join(all).filter(|all| all.implies(predicate))?;
         }
+
+        // Rewrite the conditions in terms of the index keys. If policies hide rows, rewrite only theirs.
         let has_rules = !index.options.collation.rules.is_empty();
         if !keys.is_empty() || has_rules {
             let hides_rows = (lowering.planning.hides_rows)(table);
@@ -150,9 +159,9 @@ impl<'a> IndexConditions<'a> {
                 true => part.clone(),
                 false => over_keys(index, part).into_owned(),
             };
-            own.conjuncts = conjuncts.iter().map(converted).collect();
+            conditions.conjuncts = conjuncts.iter().map(converted).collect();
         }
-        Some(own)
+        Some(conditions)
     }
 
     pub(super) fn restrictions(&self, lowering: Lowering<'_>) -> Vec<Restriction> {
@@ -161,28 +170,39 @@ impl<'a> IndexConditions<'a> {
 
     /// Returns the narrowest access. With `skips`, the first column may have any value.
     fn path(&self, all: &[Restriction], skips: bool, lowering: Lowering<'_>) -> AccessPath {
-        let (index, first) = (self.index, usize::from(skips));
+        let index = self.index;
+        let first = usize::from(skips);
         let mut path =
             AccessPath { score: index.options.predicate.iter().len(), ..AccessPath::FULL };
         self.implied.iter().for_each(|at| path.take(*at, true, 0));
         let mut range = KeyRange { index: self.at, skips, ..KeyRange::default() };
+
+        // Extend the prefix while an equality or IS NULL fixes the next key column.
         for key in &index.columns[first..] {
             budget::search(all.len());
-            let Some((own, value)) = fixed(all, key.column) else { break };
+            let Some((restriction, value)) = fixed(all, key.column) else { break };
             range.nulls |= u32::from(value.is_none()) << range.prefix.len();
             range.prefix.push(value.cloned().unwrap_or(Expr::constant(Datum::Null)));
             // IS NULL is often true for most rows.
-            path.take(own.conjunct, true, if value.is_some() { EQUAL_SCORE } else { END_SCORE });
+            path.take(
+                restriction.conjunct,
+                true,
+                if value.is_some() { EQUAL_SCORE } else { END_SCORE },
+            );
         }
+
+        // Prefer an access by listed keys.
         if !skips
             && range.nulls == 0
             && let Some(access) = self.keys(all, &range.prefix, &mut path)
         {
             return AccessPath { access, ..path };
         }
+
+        // Otherwise bound the range after the prefix, by a keyset condition or a comparison of the next column.
         let rest = index.entry_columns(self.types.0).skip(first + range.prefix.len());
         let next = rest.clone().next().map(|key| usize::from(key.column));
-        let on_next = || all.iter().filter(|own| Some(own.column) == next);
+        let on_next = || all.iter().filter(|restriction| Some(restriction.column) == next);
         [range.low, range.high] = [CompareOp::Gt, CompareOp::Lt].map(|beyond| {
             let page = self.conjuncts.iter().enumerate().find_map(|(at, condition)| {
                 Some((
@@ -191,20 +211,24 @@ impl<'a> IndexConditions<'a> {
                     keyset::bound(condition, beyond, rest.clone(), self.types, lowering)?,
                 ))
             });
-            let (at, exact, bound) = page.or_else(|| on_next().find_map(|own| end(own, beyond)))?;
+            let (at, exact, bound) =
+                page.or_else(|| on_next().find_map(|restriction| end(restriction, beyond)))?;
             path.take(at, exact, END_SCORE);
             Some(bound)
         });
-        for own in on_next().filter(|own| matches!(own.kind, RestrictionKind::NotNull)) {
+        for restriction in
+            on_next().filter(|restriction| matches!(restriction.kind, RestrictionKind::NotNull))
+        {
             range.not_null = true;
-            path.take(own.conjunct, true, 0);
+            path.take(restriction.conjunct, true, 0);
         }
         AccessPath { access: Access::Range(Box::new(range)), ..path }
     }
 
     /// Returns the access for a complete unique key, or for a list of values after a prefix.
     fn keys(&self, all: &[Restriction], prefix: &[Expr], path: &mut AccessPath) -> Option<Access> {
-        let (index, IndexDescriptor { unique, columns, .. }) = (self.at, self.index);
+        let index = self.at;
+        let IndexDescriptor { unique, columns, .. } = self.index;
         let Some(next) = columns.get(prefix.len()) else {
             return unique.then(|| {
                 path.score = 100 * EQUAL_SCORE;
@@ -215,20 +239,28 @@ impl<'a> IndexConditions<'a> {
         let keys = |list: &[Expr]| {
             list.iter().map(|last| prefix.iter().chain([last]).cloned().collect()).collect()
         };
-        all.iter().filter(|own| own.column == usize::from(next.column)).find_map(|own| {
-            let access = match &own.kind {
-                RestrictionKind::In(list) if whole => Access::Points { index, keys: keys(list) },
-                RestrictionKind::In(list) if list.len() <= SPANS_MAX => {
-                    Access::Prefixes { index, prefixes: keys(list) }
-                }
-                RestrictionKind::Any(array) => {
-                    Access::AnyOf { index, prefix: prefix.to_vec(), array: array.clone() }
-                }
-                _ => return None,
-            };
-            path.take(own.conjunct, true, if whole { 50 * EQUAL_SCORE } else { EQUAL_SCORE / 2 });
-            Some(access)
-        })
+        all.iter().filter(|restriction| restriction.column == usize::from(next.column)).find_map(
+            |restriction| {
+                let access = match &restriction.kind {
+                    RestrictionKind::In(list) if whole => {
+                        Access::Points { index, keys: keys(list) }
+                    }
+                    RestrictionKind::In(list) if list.len() <= SPANS_MAX => {
+                        Access::Prefixes { index, prefixes: keys(list) }
+                    }
+                    RestrictionKind::Any(array) => {
+                        Access::AnyOf { index, prefix: prefix.to_vec(), array: array.clone() }
+                    }
+                    _ => return None,
+                };
+                path.take(
+                    restriction.conjunct,
+                    true,
+                    if whole { 50 * EQUAL_SCORE } else { EQUAL_SCORE / 2 },
+                );
+                Some(access)
+            },
+        )
     }
 }
 
@@ -239,19 +271,21 @@ fn is_of_policy(condition: &Expr, all: &[Expr]) -> bool {
 
 /// Returns the restriction that gives a column one value, and that value unless it is IS NULL.
 pub(super) fn fixed(all: &[Restriction], column: u16) -> Option<(&Restriction, Option<&Expr>)> {
-    all.iter().filter(|own| own.column == usize::from(column)).find_map(|own| match &own.kind {
-        RestrictionKind::Compare(CompareOp::Eq, value) => Some((own, Some(value))),
-        RestrictionKind::Null => Some((own, None)),
-        _ => None,
-    })
+    all.iter().filter(|restriction| restriction.column == usize::from(column)).find_map(
+        |restriction| match &restriction.kind {
+            RestrictionKind::Compare(CompareOp::Eq, value) => Some((restriction, Some(value))),
+            RestrictionKind::Null => Some((restriction, None)),
+            _ => None,
+        },
+    )
 }
 
-fn end(own: &Restriction, beyond: CompareOp) -> Option<(usize, bool, RangeBound)> {
-    let RestrictionKind::Compare(op, value) = &own.kind else { return None };
+fn end(restriction: &Restriction, beyond: CompareOp) -> Option<(usize, bool, RangeBound)> {
+    let RestrictionKind::Compare(op, value) = &restriction.kind else { return None };
     (op.or_equal() == beyond.or_equal()).then(|| {
         (
-            own.conjunct,
-            own.exact,
+            restriction.conjunct,
+            restriction.exact,
             RangeBound { value: value.clone(), inclusive: *op != beyond, tail: Vec::new() },
         )
     })
@@ -265,22 +299,25 @@ pub(super) fn paths(
     may_skip: bool,
     lowering: Lowering<'_>,
 ) -> Vec<AccessPath> {
-    let (of_columns, mut paths) =
-        (restrictions(KeyTypes(table, &[]), conjuncts, lowering), Vec::new());
-    for own in (0..table.indexes.len())
+    let of_columns = restrictions(KeyTypes(table, &[]), conjuncts, lowering);
+    let mut paths = Vec::new();
+    for index_conditions in (0..table.indexes.len())
         .filter(|at| table.indexes[*at].options.has_entries())
         .filter_map(|at| IndexConditions::new(table, at, conjuncts, lowering))
     {
-        let of_keys = matches!(own.conjuncts, Cow::Owned(_)).then(|| own.restrictions(lowering));
+        let of_keys = matches!(index_conditions.conjuncts, Cow::Owned(_))
+            .then(|| index_conditions.restrictions(lowering));
         let all = of_keys.as_ref().unwrap_or(&of_columns);
-        let path = own.path(all, false, lowering);
+        let path = index_conditions.path(all, false, lowering);
         let skips = may_skip
             && path.score < END_SCORE
-            && 1 < own.index.columns.len()
-            && own.index.options.collation.rules.is_empty();
+            && 1 < index_conditions.index.columns.len()
+            && index_conditions.index.options.collation.rules.is_empty();
         paths.push(path);
         paths.extend(
-            skips.then(|| own.path(all, true, lowering)).filter(|path| END_SCORE <= path.score),
+            skips
+                .then(|| index_conditions.path(all, true, lowering))
+                .filter(|path| END_SCORE <= path.score),
         );
     }
     paths
@@ -293,6 +330,7 @@ pub(super) fn of_partition_key(
     conjuncts: &[Expr],
     lowering: Lowering<'_>,
 ) -> Access {
-    IndexConditions::of(table, 0, key, conjuncts, lowering)
-        .map_or(Access::Full, |own| own.path(&own.restrictions(lowering), false, lowering).access)
+    IndexConditions::of(table, 0, key, conjuncts, lowering).map_or(Access::Full, |conditions| {
+        conditions.path(&conditions.restrictions(lowering), false, lowering).access
+    })
 }

@@ -26,7 +26,7 @@ impl Lowering<'_> {
     ) -> PhysicalPlan {
         let (below, mut above): (Vec<_>, Vec<_>) = conditions
             .into_iter()
-            .partition(|own| conjuncts::reads_only(own, 0..table.columns.len()));
+            .partition(|condition| conjuncts::reads_only(condition, 0..table.columns.len()));
         let lowering = if above.is_empty() { self } else { self.wanting(None) };
         let mut scan = scan::scan(table, below, conjuncts::marked(&above, needed), lowering);
         scan.alias = alias;
@@ -36,7 +36,7 @@ impl Lowering<'_> {
             narrow(&mut scan, &value);
         }
         // The subquery above checks the rows faster.
-        above.retain(|own| !matches!(compared(own), Some((_, Expr::Param(slot))) if self.shared.address_slots.borrow().contains(&slot)));
+        above.retain(|condition| !matches!(compared(condition), Some((_, Expr::Param(slot))) if self.shared.address_slots.borrow().contains(&slot)));
         filtered(PhysicalPlan::Scan(Rc::new(scan)), above)
     }
 
@@ -48,10 +48,10 @@ impl Lowering<'_> {
         conditions: &mut Vec<Expr>,
     ) -> bool {
         let pairs = Vec::from_iter(conditions.iter().filter_map(compared));
-        for (column, own) in
-            (input.width()..).zip(subqueries).filter(|(_, own)| own.outer.is_empty())
+        for (column, subquery) in
+            (input.width()..).zip(subqueries).filter(|(_, subquery)| subquery.outer.is_empty())
         {
-            let address = match &own.kind {
+            let address = match &subquery.kind {
                 SubqueryKind::Compare { left, op: CompareOp::Eq, all: false, .. } => Some(left)
                     .filter(|left| {
                         is_address(left) && required_truth(conditions, column) == Some(true)
@@ -62,11 +62,13 @@ impl Lowering<'_> {
                     .map(|(address, _)| address),
             };
             let Some(left) = address.cloned() else { continue };
-            let (is_one, tid) = (own.kind == SubqueryKind::Scalar, DataType::compound(oid::TID));
+            let is_one = subquery.kind == SubqueryKind::Scalar;
+            let tid = DataType::compound(oid::TID);
             let slot = self.new_slot(if is_one { tid } else { DataType::array_of(tid) });
-            (own.slot, own.is_deferred) = (Some(slot), false);
+            (subquery.slot, subquery.is_deferred) = (Some(slot), false);
             self.shared.address_slots.borrow_mut().insert(slot);
-            let (op, value) = (CompareOp::Eq, Expr::Param(slot));
+            let op = CompareOp::Eq;
+            let value = Expr::Param(slot);
             conditions.push(if is_one {
                 Expr::compare(op, left, value)
             } else {

@@ -154,7 +154,8 @@ pub(super) fn fixed_column(condition: &Expr) -> Option<usize> {
 pub(super) fn through_computed(expr: &Expr, exprs: &[Expr]) -> Option<Expr> {
     const NODES_MAX: usize = 32;
     through(expr, exprs).or_else(|| {
-        let (mut nodes, mut is_plain) = (0, true);
+        let mut nodes = 0;
+        let mut is_plain = true;
         expr.walk(&mut |part| {
             let source = if let Expr::Column(at) = part {
                 exprs.get(*at).filter(|_| nodes <= NODES_MAX)

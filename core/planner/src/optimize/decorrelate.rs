@@ -59,8 +59,9 @@ impl Correlation<'_> {
         while let Some(part) = open.pop() {
             match part {
                 Expr::Column(at) => *at += self.1,
-                Expr::Param(own) => {
-                    if let Some((_, value)) = self.0.iter().find(|(slot, _)| slot == own) {
+                Expr::Param(parameter_slot) => {
+                    if let Some((_, value)) = self.0.iter().find(|(slot, _)| slot == parameter_slot)
+                    {
                         *part = value.clone();
                     }
                 }
@@ -73,7 +74,8 @@ impl Correlation<'_> {
     /// Separates a filter into a plan that does not read the outer row, and the conditions that do.
     fn separate(self, plan: &LogicalPlan) -> Option<(LogicalPlan, Vec<Expr>)> {
         let LogicalPlan::Filter { input, predicate } = plan else { return None };
-        let (mut input, mut all) = (input.clone(), Vec::new());
+        let mut input = input.clone();
+        let mut all = Vec::new();
         if predicate.is_volatile()
             || input.has_expr(|expr| self.is_in(expr) || expr.is_volatile())
             || input
@@ -124,7 +126,7 @@ impl Correlation<'_> {
                 && !self.0.is_empty()
                 && [left, &exprs[0]]
                     .into_iter()
-                    .all(|own| conjuncts::is_harmless(own) && !own.is_volatile()) =>
+                    .all(|operand| conjuncts::is_harmless(operand) && !operand.is_volatile()) =>
             {
                 let (right, on) = self.separate(input)?;
                 let member =
@@ -146,6 +148,9 @@ impl Correlation<'_> {
 
     fn aggregate(self, subquery: &Subquery<LogicalPlan>) -> Option<Unnested> {
         use shardforge_value::aggregate::AggregateKind as Kind;
+
+        // `(SELECT sum(b) FROM u WHERE u.k = t.k)` becomes
+        // `t LEFT JOIN (SELECT k, sum(b) FROM u GROUP BY k) u ON u.k = t.k`. EXISTS can be a count.
         let counted =
             (subquery.kind == SubqueryKind::Exists).then(|| as_count(&subquery.plan)).flatten();
         let scalar = (subquery.kind == SubqueryKind::Scalar).then_some(&subquery.plan);
@@ -155,6 +160,8 @@ impl Correlation<'_> {
         let LogicalPlan::Aggregate { input, keys, aggregates, sets } = &**input else {
             return None;
         };
+
+        // The aggregates must not read the outer row, and must be safe to compute for all groups.
         let mut aggregates = aggregates.clone();
         if !keys.is_empty()
             || !sets.is_empty()
@@ -169,7 +176,10 @@ impl Correlation<'_> {
         if input.has_expr(|expr| !conjuncts::is_harmless(expr)) {
             return None;
         }
-        let (mut keys, mut on) = (Vec::new(), Vec::new());
+
+        // Each correlated condition becomes a grouping key and a join condition.
+        let mut keys = Vec::new();
+        let mut on = Vec::new();
         for condition in &conditions {
             let (inner, outer) = self.key(condition)?;
             let outer = self.lifted(outer.clone());
@@ -257,27 +267,31 @@ pub(super) fn expected(
     conditions: &[Expr],
 ) -> Option<Estimate> {
     let width = plan.width();
-    let own =
+    let plan_conditions =
         conditions.iter().filter(|part| conjuncts::reads_only(part, 0..width)).cloned().collect();
-    lowering.wanting(None).trial(plan, own, vec![true; width]).map(|plan| estimate(&plan))
+    lowering
+        .wanting(None)
+        .trial(plan, plan_conditions, vec![true; width])
+        .map(|plan| estimate(&plan))
 }
 
 /// Estimates the distinct values of a column that pass the conditions on it.
 fn distinct_values(rows: &Estimate, column: usize, conditions: &[Expr]) -> Option<f64> {
     let known = Selectivity { columns: &rows.columns, now: 0 };
-    let own = conditions.iter().filter(|part| conjuncts::reads_only(part, column..column + 1));
-    Some((rows.columns.get(column)?.distinct? * known.of_all(own)).max(1.0))
+    let column_conditions =
+        conditions.iter().filter(|part| conjuncts::reads_only(part, column..column + 1));
+    Some((rows.columns.get(column)?.distinct? * known.of_all(column_conditions)).max(1.0))
 }
 
 /// Rewrites EXISTS with one equality to the outer row as IN. It may then be null where it was false.
 pub(super) fn as_membership(subquery: &Subquery<LogicalPlan>) -> Option<Subquery<LogicalPlan>> {
-    let own = Correlation(&subquery.outer, 0);
-    let (input, conditions) = own
+    let correlation = Correlation(&subquery.outer, 0);
+    let (input, conditions) = correlation
         .separate(tested_rows(&subquery.plan).filter(|_| subquery.kind == SubqueryKind::Exists)?)?;
     let [only] = &conditions[..] else { return None };
-    let (inner, outer) = own.key(only)?;
+    let (inner, outer) = correlation.key(only)?;
     let kind = SubqueryKind::Compare {
-        left: own.lifted(outer.clone()),
+        left: correlation.lifted(outer.clone()),
         op: CompareOp::Eq,
         all: false,
         by_fields: false,
@@ -290,7 +304,10 @@ pub(super) fn as_membership(subquery: &Subquery<LogicalPlan>) -> Option<Subquery
 /// `width` is that of the left side.
 fn with_distinct_keys(semi: &Unnested, input: &LogicalPlan, width: usize) -> Option<Unnested> {
     let (JoinType::Semi, [(right, conditions)]) = (semi.kind, &semi.joins[..]) else { return None };
-    let (mut parts, mut keys, mut on, mut is_indexed) = (Vec::new(), Vec::new(), Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut keys = Vec::new();
+    let mut on = Vec::new();
+    let mut is_indexed = false;
     conjuncts::split(Expr::And(conditions.clone()), &mut parts);
     for part in &parts {
         let (outer, inner) = equivalence::operands(part).find(|(outer, inner)| {
@@ -315,9 +332,10 @@ pub(super) fn rewrite(
     conditions: &mut Vec<Expr>,
     needed: &[bool],
 ) -> Result<LogicalPlan, (LogicalPlan, Subqueries)> {
-    let (width, planning) = (input.width(), lowering.planning);
+    let width = input.width();
+    let planning = lowering.planning;
     if JOINED_MAX < subqueries.len()
-        || subqueries.iter().any(|own| own.slot.is_some())
+        || subqueries.iter().any(|subquery| subquery.slot.is_some())
         || !subqueries
             .iter_mut()
             .flat_map(Subquery::operands)
@@ -326,6 +344,7 @@ pub(super) fn rewrite(
         return Err((input, subqueries));
     }
 
+    // Estimate the outer rows, and how often a subquery would run, only if a rule needs that.
     let outer = LazyCell::new(|| expected(lowering, &input, conditions));
     let runs = LazyCell::new(|| {
         first_rows(lowering, &input, conditions)
@@ -358,7 +377,10 @@ pub(super) fn rewrite(
                     * expected(lowering, plan, &[])
                         .map_or(10.0 * KEYED_ROW, |each| each.cost + SEEK)
     };
-    let (mut joins, mut joined_width) = (Vec::new(), width);
+
+    // Choose a join for each subquery: with its distinct keys, as a semi or anti join, or with its groups.
+    let mut joins = Vec::new();
+    let mut joined_width = width;
     for (column, subquery) in (width..).zip(&subqueries) {
         let correlation = Correlation(&subquery.outer, joined_width);
         let truth = required_truth(conditions, column).filter(|_| !needed[column]);
@@ -400,8 +422,9 @@ fn joined(
     conditions: &mut Vec<Expr>,
 ) -> LogicalPlan {
     let width = input.width();
-    let (mut input, mut exprs, mut others): (_, Vec<Expr>, _) =
-        (Box::new(input), (0..width).map(Expr::Column).collect(), Vec::new());
+    let mut input = Box::new(input);
+    let mut exprs: Vec<Expr> = (0..width).map(Expr::Column).collect();
+    let mut others = Vec::new();
     for (subquery, join) in subqueries {
         let Some(Unnested { kind, joins, value }) = join else {
             exprs.push(Expr::Column(joined_width + others.len()));
@@ -410,7 +433,8 @@ fn joined(
         };
         conditions.retain(|part| kind == JoinType::Left || !part.columns().contains(&exprs.len()));
         for (right, on) in joins {
-            let (right, on) = (Box::new(right), conjuncts::join(on));
+            let right = Box::new(right);
+            let on = conjuncts::join(on);
             input =
                 Box::new(LogicalPlan::Join { kind, left: input, right, on, lateral: Vec::new() });
         }

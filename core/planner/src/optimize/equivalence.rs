@@ -31,7 +31,8 @@ pub(super) fn derived(conditions: &[Expr], known: &[Expr]) -> Vec<Expr> {
         all().filter_map(|(column, key)| Some((column, column_of(key)?, key))).collect();
     let mut values: Vec<_> =
         all().filter(|(_, value)| !equal.is_empty() && is_row_independent(value)).collect();
-    let (mut added, mut next) = (Vec::new(), 0);
+    let mut added = Vec::new();
+    let mut next = 0;
     while let Some(&(column, value)) = values.get(next).filter(|_| added.len() < DERIVED_MAX) {
         budget::search(equal.len());
         for (_, second, key) in equal.iter().filter(|(first, ..)| *first == column) {

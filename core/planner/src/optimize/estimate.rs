@@ -49,6 +49,8 @@ pub(super) fn table_estimate(
     statistics: Option<&Arc<TableStatistics>>,
 ) -> Estimate {
     let rows = statistics.map_or(UNKNOWN_ROWS, |known| bounded_rows(known.rows));
+
+    // A unique column has as many distinct values as the table has rows. Others use their statistics.
     let column = |(ordinal, column): (usize, &ColumnDescriptor)| {
         let origin =
             statistics.and_then(|known| Some((Arc::clone(known), known.position(column)?)));
@@ -67,24 +69,35 @@ pub(super) fn table_estimate(
         }
     };
     let mut columns = Vec::from_iter(table.columns.iter().enumerate().map(column));
+
+    // Attach the statistics of each indexed expression to the first column that it reads.
     for options in table.indexes.iter().map(|index| &index.options) {
-        for (bound, stored) in
-            options.bound.0.get().iter().flat_map(|own| &own.normalized.0).zip(&options.expressions)
+        for (bound, stored) in options
+            .bound
+            .0
+            .get()
+            .iter()
+            .flat_map(|bound_index| &bound_index.normalized.0)
+            .zip(&options.expressions)
         {
             if let Some(known) = statistics
-                && let Ok(at) =
-                    known.columns.binary_search_by_key(&expression_id(stored), |own| own.column)
+                && let Ok(at) = known
+                    .columns
+                    .binary_search_by_key(&expression_id(stored), |column_statistics| {
+                        column_statistics.column
+                    })
                 && let Some(first) = bound.columns().into_iter().min()
             {
-                let own = ColumnEstimate {
+                let expression_estimate = ColumnEstimate {
                     distinct: Some(known.columns[at].distinct.max(1.0)),
                     table_rows: rows,
                     origin: Some((Arc::clone(known), at)),
                     expressions: Vec::new(),
                 };
-                columns[first]
-                    .expressions
-                    .push(Rc::new((conjuncts::renamed(bound.clone(), &|at| at - first), own)));
+                columns[first].expressions.push(Rc::new((
+                    conjuncts::renamed(bound.clone(), &|at| at - first),
+                    expression_estimate,
+                )));
             }
         }
     }
@@ -93,7 +106,8 @@ pub(super) fn table_estimate(
 
 /// Returns the rows of a join whose condition holds for `share` of all pairs.
 pub(super) fn join_rows(kind: JoinType, left: f64, right: f64, share: f64) -> f64 {
-    let (pairs, matched) = (left * right * share, 1.0 - (-right * share).exp());
+    let pairs = left * right * share;
+    let matched = 1.0 - (-right * share).exp();
     bounded_rows(match kind {
         JoinType::Inner => pairs,
         JoinType::Left => pairs.max(left),
@@ -155,65 +169,69 @@ fn projected_columns(input: &Estimate, exprs: &[Expr]) -> Vec<ColumnEstimate> {
 
 /// Estimates a plan.
 pub(super) fn estimate(plan: &PhysicalPlan) -> Estimate {
+    // Start from the estimate of the first input, and apply the effect of the operator.
     let mut inputs = plan.inputs().into_iter().map(estimate);
-    let mut own = inputs.next().unwrap_or(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
-    own.cost += own.rows * PASSED_ROW;
+    let mut result =
+        inputs.next().unwrap_or(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
+    result.cost += result.rows * PASSED_ROW;
     match plan {
-        PhysicalPlan::Scan(scan) => own = Estimate::clone(&scan.estimate),
+        PhysicalPlan::Scan(scan) => result = Estimate::clone(&scan.estimate),
         PhysicalPlan::Values { rows, .. } => {
-            (own.rows, own.cost) = (rows.len() as f64, rows.len() as f64)
+            (result.rows, result.cost) = (rows.len() as f64, rows.len() as f64)
         }
-        PhysicalPlan::CteScan { rows, .. } => (own.rows, own.cost) = (*rows, *rows),
-        PhysicalPlan::Work { .. } => (own.rows, own.cost) = (FIRST_ROWS, FIRST_ROWS),
-        PhysicalPlan::Counted { .. } => own.cost -= own.rows * PASSED_ROW,
+        PhysicalPlan::CteScan { rows, .. } => (result.rows, result.cost) = (*rows, *rows),
+        PhysicalPlan::Work { .. } => (result.rows, result.cost) = (FIRST_ROWS, FIRST_ROWS),
+        PhysicalPlan::Counted { .. } => result.cost -= result.rows * PASSED_ROW,
         PhysicalPlan::Filter { predicate, .. }
         | PhysicalPlan::ViewScan { filter: Some(predicate), .. } => {
-            own.rows *= Selectivity { columns: &own.columns, now: 0 }.of_all([predicate])
+            result.rows *= Selectivity { columns: &result.columns, now: 0 }.of_all([predicate])
         }
-        PhysicalPlan::Project { exprs, .. } => own.columns = projected_columns(&own, exprs),
+        PhysicalPlan::Project { exprs, .. } => result.columns = projected_columns(&result, exprs),
         PhysicalPlan::Expand { calls, .. } if calls.iter().any(|call| call.function.is_some()) => {
-            own.rows *= 100.0
+            result.rows *= 100.0
         }
+        // A correlated subquery is charged for each row, and any other only once.
         PhysicalPlan::Apply { subqueries, .. } => {
-            own.cost += subqueries
+            result.cost += subqueries
                 .iter()
                 .zip(inputs)
                 .map(|(subquery, each)| {
-                    each.cost * if subquery.outer.is_empty() { 1.0 } else { own.rows }
+                    each.cost * if subquery.outer.is_empty() { 1.0 } else { result.rows }
                 })
                 .sum::<f64>()
         }
         PhysicalPlan::Aggregate { keys, .. } => {
-            own = Estimate {
-                rows: group_count(&own, keys),
-                cost: own.cost + own.rows * PASSED_ROW,
-                columns: projected_columns(&own, keys),
+            result = Estimate {
+                rows: group_count(&result, keys),
+                cost: result.cost + result.rows * PASSED_ROW,
+                columns: projected_columns(&result, keys),
             }
         }
         PhysicalPlan::Distinct { on, .. } => {
-            own.rows = group_count(
-                &own,
+            result.rows = group_count(
+                &result,
                 &on.clone().unwrap_or_else(|| (0..plan.width()).map(Expr::Column).collect()),
             )
         }
-        PhysicalPlan::Sort { .. } => own.cost += own.rows * own.rows.log2(),
+        PhysicalPlan::Sort { .. } => result.cost += result.rows * result.rows.log2(),
         PhysicalPlan::TopK { limit, .. }
         | PhysicalPlan::Limit { limit: Some(limit), .. }
         | PhysicalPlan::Lock { limit: Some(limit), .. } => {
-            own.rows = own.rows.min(match limit {
+            result.rows = result.rows.min(match limit {
                 Expr::Const(count, _) => count.as_i64().unwrap_or(i64::MAX) as f64,
                 _ => FIRST_ROWS,
             })
         }
-        PhysicalPlan::Append { .. } | PhysicalPlan::Recursive { .. } => inputs
-            .for_each(|more| (own.rows, own.cost) = (own.rows + more.rows, own.cost + more.cost)),
+        PhysicalPlan::Append { .. } | PhysicalPlan::Recursive { .. } => inputs.for_each(|more| {
+            (result.rows, result.cost) = (result.rows + more.rows, result.cost + more.cost)
+        }),
         PhysicalPlan::NestedLoop { kind, left, .. } | PhysicalPlan::HashJoin { kind, left, .. } => {
-            own.columns.resize(left.width(), ColumnEstimate::default());
-            own = join_estimate(plan, *kind, own, inputs.next().unwrap_or_default());
+            result.columns.resize(left.width(), ColumnEstimate::default());
+            result = join_estimate(plan, *kind, result, inputs.next().unwrap_or_default());
         }
         _ => {} // as many rows as the first input
     }
-    Estimate { rows: bounded_rows(own.rows), ..own }
+    Estimate { rows: bounded_rows(result.rows), ..result }
 }
 
 fn join_estimate(plan: &PhysicalPlan, kind: JoinType, left: Estimate, right: Estimate) -> Estimate {

@@ -56,19 +56,22 @@ impl Lowering<'_> {
         count: i64,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
+        // Plan the input as a whole. That only helps if `early` may discard rows, and begins with another scan.
         let second = || {
             let (scan, _) = first_scan(&early)
                 .filter(|(scan, removes)| *removes && scan.first_rows.is_some())?;
             let whole = self.wanting(None).trial(input, Vec::new(), needed)?;
-            let (own, _) = first_scan(&whole)?;
-            (own.table.id != scan.table.id
-                || own.access != scan.access
-                || own.method != scan.method)
+            let (whole_scan, _) = first_scan(&whole)?;
+            (whole_scan.table.id != scan.table.id
+                || whole_scan.access != scan.access
+                || whole_scan.method != scan.method)
                 .then_some(whole)
         };
         let Some(whole) = second() else { return early };
         // The last batch of the scan can double its cost.
         let cost_max = (estimate(&whole).cost / 2.0).max(2.0 * estimate(&early).cost);
+
+        // Limit both plans to `count` rows. The early one must already have the required order.
         let left = match early {
             PhysicalPlan::Limit { .. } => early,
             _ if keys.is_empty() || self.is_sorted(&early, keys) => {

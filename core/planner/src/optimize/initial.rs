@@ -60,6 +60,7 @@ pub(super) fn hoist_values(
 ) {
     let width = input.width();
     for (column, subquery) in (width..).zip(subqueries).take(HOISTED_MAX) {
+        // The subquery must not depend on the row, and its value must be compared with an indexed column.
         let is_bound = |part: &Expr| {
             let Expr::Compare { left, right, .. } = part else { return false };
             [(left, right), (right, left)].into_iter().any(|(key, value)| {
@@ -92,6 +93,7 @@ pub(super) fn hoist_values(
                         .is_some_and(|plan| has_one_row(&plan))
             }
         };
+        // Give the subquery a parameter slot, and read that in the conditions.
         if is_safe {
             let slot = lowering.new_slot(subquery.ty.clone());
             (subquery.slot, subquery.is_deferred) = (Some(slot), false);
@@ -117,14 +119,15 @@ pub(super) fn scan_by_subquery(
 ) -> Option<TableScan> {
     let width = plain.table.columns.len();
     (width..).zip(subqueries).take(HOISTED_MAX).find_map(|(column, subquery)| {
+        // The subquery must be true for every changed row, and have the form `key IN (SELECT …)`.
         decorrelate::required_truth(above, column)
             .filter(|truth| *truth && !matches!(plain.costliest().access, Access::Points { .. }))?;
-        let mut own = if subquery.outer.is_empty() {
+        let mut membership = if subquery.outer.is_empty() {
             subquery.clone()
         } else {
             decorrelate::as_membership(subquery)?
         };
-        let key = match &own.kind {
+        let key = match &membership.kind {
             SubqueryKind::Compare {
                 left: Expr::Row { items, .. },
                 op: CompareOp::Eq,
@@ -138,8 +141,9 @@ pub(super) fn scan_by_subquery(
             .table
             .columns
             .get(column_of(key)?)
-            .map(|own| &own.ty)
+            .map(|key_column| &key_column.ty)
             .filter(|ty| ty.element().is_none() && !matches!(ty, DataType::Row(_)))?;
+        // Plan a scan with `key = ANY ($slot)`, where the slot holds the values of the subquery.
         let slot = lowering.new_slot(DataType::array_of(ty.clone()));
         let listed = Expr::AnyAll {
             op: CompareOp::Eq,
@@ -153,20 +157,21 @@ pub(super) fn scan_by_subquery(
             vec![true; width + 1],
             lowering,
         );
-        let (keys, all) =
-            (decorrelate::expected(lowering, &own.plan, &[]).unwrap_or_default(), &plain.estimate);
+        let keys = decorrelate::expected(lowering, &membership.plan, &[]).unwrap_or_default();
+        let all = &plain.estimate;
         // EXISTS would run for each row, and IN runs once in both cases.
         let pays = match subquery.outer.is_empty() {
             true => plain.costliest().access == Access::Full || keys.rows * KEYED_ROW < all.cost,
             false => keys.cost + keys.rows * KEYED_ROW < all.cost + all.rows * SEEK,
         };
+        // Use that scan only if it is cheaper and reads an index by these values.
         if !pays
             || !matches!(&keyed.costliest().access, Access::AnyOf { array, .. } if *array == Expr::Param(slot))
         {
             return None;
         }
-        (own.slot, own.is_deferred) = (Some(slot), false);
-        *subquery = own;
+        (membership.slot, membership.is_deferred) = (Some(slot), false);
+        *subquery = membership;
         Some(keyed)
     })
 }

@@ -16,6 +16,8 @@ pub(super) fn inline_ctes(
     if ctes.is_empty() || !ctes.iter().any(|cte| planning.is_large(cte)) {
         return;
     }
+
+    // Count the references to each query. A plan with recursion, renewed queries or row locks stays unchanged.
     let mut references = vec![0usize; ctes.len()];
     for node in ctes.iter().chain([&*root]).flat_map(LogicalPlan::nodes) {
         match node {
@@ -26,7 +28,10 @@ pub(super) fn inline_ctes(
             _ => {}
         }
     }
-    let (mut open, mut count) = (vec![root], 0);
+
+    // `WITH c AS (SELECT …) SELECT … FROM c` becomes `SELECT … FROM (SELECT …) c`, unless `c` is volatile.
+    let mut open = vec![root];
+    let mut count = 0;
     while let Some(node) = open.pop() {
         if let LogicalPlan::Cte { number, .. } = *node
             && references[number] == 1

@@ -67,9 +67,13 @@ pub(super) fn join(
     lateral: Vec<(usize, Expr)>,
     ordered: bool,
 ) -> PhysicalPlan {
-    let (left_width, right_width) = (left.plan.width(), right.plan.width());
+    let left_width = left.plan.width();
+    let right_width = right.plan.width();
 
-    let (mut left_keys, mut right_keys, mut residual) = (Vec::new(), Vec::new(), Vec::new());
+    // The equalities between both sides become the keys. Without a key, use a nested loop.
+    let mut left_keys = Vec::new();
+    let mut right_keys = Vec::new();
+    let mut residual = Vec::new();
     for conjunct in on {
         match equality(&conjunct, left_width, right_width).filter(|_| lateral.is_empty()) {
             Some((l, r)) => {
@@ -81,7 +85,8 @@ pub(super) fn join(
     }
     let residual = conjuncts::join(residual);
     if left_keys.is_empty() {
-        let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
+        let left = Rc::new(left.plan);
+        let right = Rc::new(right.plan);
         return PhysicalPlan::NestedLoop {
             kind,
             left,
@@ -91,6 +96,9 @@ pub(super) fn join(
             memoizes: false,
         };
     }
+
+    // If only the right side is short, swap the sides and look up its rows in an index of the left one.
+    // A projection restores the order of the columns.
     let swaps = kind == JoinType::Inner
         && !is_short(&left.plan)
         && is_short(&right.plan)
@@ -122,7 +130,8 @@ pub(super) fn join(
         // To find right rows without a match, all of them have to be read.
         _ => None,
     };
-    let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
+    let left = Rc::new(left.plan);
+    let right = Rc::new(right.plan);
     PhysicalPlan::HashJoin {
         kind,
         left,
@@ -143,9 +152,12 @@ pub(super) fn lookup(
     keys: &[Expr],
     always: bool,
 ) -> Option<Lookup> {
-    let (scan, mut conditions) = (table?, Vec::new());
+    let scan = table?;
+    let mut conditions = Vec::new();
     scan.filter.iter().for_each(|filter| conjuncts::split(filter.clone(), &mut conditions));
     let hides_rows = (lowering.planning.hides_rows)(&scan.table);
+
+    // For each index, find the longest prefix of columns that have a value. It must include a join key.
     let through = |(at, index): (usize, &IndexDescriptor)| {
         let columns: Vec<_> = keys
             .iter()
@@ -154,7 +166,7 @@ pub(super) fn lookup(
         let place = |key: &IndexColumn| {
             columns
                 .iter()
-                .position(|own| *own == Some(key.column.into()))
+                .position(|column| *column == Some(key.column.into()))
                 .filter(|_| order::is_like_key(index.key_type(&scan.table, key.column)))
         };
         let first = index.columns.iter().position(|key| place(key).is_some()).filter(|_| {
@@ -179,11 +191,13 @@ pub(super) fn lookup(
         .rev()
         .filter_map(through)
         .max_by_key(|(whole, _, values)| (*whole, values.len()))?;
-    let own = &scan.table.indexes[index];
+
+    // Read only the index if it has all needed columns.
+    let descriptor = &scan.table.indexes[index];
     let is_covered = !scan.row_ids
-        && !own.primary
+        && !descriptor.primary
         && scan.table.routing().is_none()
-        && covers(&scan.table, own, scan.needed.clone());
+        && covers(&scan.table, descriptor, scan.needed.clone());
     let scan = TableScan {
         method: if is_covered { ScanMethod::IndexOnly } else { ScanMethod::Rows },
         ..scan.clone()

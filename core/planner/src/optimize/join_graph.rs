@@ -73,14 +73,17 @@ impl<'a> JoinGraph<'a> {
         if !is_join(plan) {
             return None;
         }
-        let (mut graph, mut conditions) = (Self::default(), Vec::new());
+        let mut graph = Self::default();
+        let mut conditions = Vec::new();
         graph.output = graph.add(plan, &mut conditions);
         conditions.extend(above.iter().flat_map(|part| numbered(Some(part), &graph.output)));
         // A condition on the right side of an outer join holds only after that join.
         let outer: RelationSet = (0..)
             .zip(&graph.relations)
-            .map(|(at, own)| u32::from(own.kind != JoinType::Inner) << at)
+            .map(|(at, relation)| u32::from(relation.kind != JoinType::Inner) << at)
             .sum();
+
+        // Derive further conditions from the comparisons of inner relations, also for the other joins' ON clauses.
         let is_inner = |part: &&Expr| graph.set_of(part) & outer == 0;
         let mut known: Vec<Expr> = conditions
             .iter()
@@ -91,13 +94,18 @@ impl<'a> JoinGraph<'a> {
         let added = derived(&known, &[]);
         known.extend(added.iter().cloned());
         conditions.extend(added);
-        for own in graph.relations.iter_mut().filter(|own| own.kind != JoinType::Inner) {
-            own.filters.extend(
-                derived(&own.on, &known)
+        for relation in
+            graph.relations.iter_mut().filter(|relation| relation.kind != JoinType::Inner)
+        {
+            relation.filters.extend(
+                derived(&relation.on, &known)
                     .into_iter()
-                    .filter(|part| conjuncts::reads_only(part, own.columns.clone())),
+                    .filter(|part| conjuncts::reads_only(part, relation.columns.clone())),
             );
         }
+
+        // A condition on one inner relation becomes its filter. Any other stays a condition of the joins,
+        // and adds weaker filters to its inner relations where possible.
         for condition in conditions {
             let set = Some(graph.set_of(&condition))
                 .filter(|set| *set != 0 && !condition.is_volatile())
@@ -180,14 +188,16 @@ impl<'a> JoinGraph<'a> {
                     conditions.extend(numbered(on.as_ref(), &columns));
                     return columns;
                 }
+                // The right side of any other join is one relation. The parts of ON that read only it become its filters.
                 let at = self.relations.len();
                 columns.extend(self.add_relation(right, *kind));
                 let (filters, on): (_, Vec<_>) = numbered(on.as_ref(), &columns)
                     .into_iter()
                     .partition(|part| self.set_of(part) == 1 << at);
+                // It must be joined after the relations that ON reads, or else after the first one of the left side.
                 let read = on.iter().fold(0, |set, part| set | self.set_of(part)) & !(1 << at);
-                let own = &mut self.relations[at];
-                (own.filters, own.on, own.after) =
+                let relation = &mut self.relations[at];
+                (relation.filters, relation.on, relation.after) =
                     (filters, on, if read == 0 { 1 << first } else { read });
                 columns.truncate(plan.width());
                 columns

@@ -84,7 +84,8 @@ pub(super) fn reordered(
     above: &[Expr],
     needed: &[bool],
 ) -> Option<PhysicalPlan> {
-    let (graph, planning) = (JoinGraph::new(plan, above)?, lowering.planning);
+    let graph = JoinGraph::new(plan, above)?;
+    let planning = lowering.planning;
     if !(planning.is_large(plan)
         || graph.has_needless_product()
         || planning.disabled.hash_join
@@ -92,7 +93,8 @@ pub(super) fn reordered(
     {
         return None;
     }
-    let (shared, before) = (lowering.shared, lowering.shared.uncertain_scans.get());
+    let shared = lowering.shared;
+    let before = lowering.shared.uncertain_scans.get();
     let (mut planner, leaves) = JoinPlanner::new(graph, lowering, needed);
     shared.needs_values.update(|needs| needs || before < shared.uncertain_scans.get());
     let mut best = if leaves.len() <= EXHAUSTIVE_MAX {
@@ -114,7 +116,7 @@ pub(super) fn reordered(
 /// Rewrites an expression for a row that has the columns `layout`.
 fn placed(expr: &Expr, layout: &[usize]) -> Expr {
     conjuncts::renamed(expr.clone(), &|column| {
-        layout.iter().take_while(|own| **own != column).count()
+        layout.iter().take_while(|placed_column| **placed_column != column).count()
     })
 }
 
@@ -142,42 +144,47 @@ impl<'a> JoinPlanner<'a> {
             .zip(wanted)
             .for_each(|(column, is_wanted)| needed[*column] |= is_wanted);
         let (sides, columns, shares, on_shares, keys, lookups, paths) = Default::default();
-        let (mut own, mut leaves) = (
-            Self {
-                graph,
-                lowering,
-                needed,
-                sides,
-                columns,
-                shares,
-                on_shares,
-                keys,
-                lookups,
-                paths,
-            },
-            Vec::new(),
-        );
-        for at in 0..own.graph.relations.len() {
-            let side = own.side(at, None, Vec::new());
+        let mut planner = Self {
+            graph,
+            lowering,
+            needed,
+            sides,
+            columns,
+            shares,
+            on_shares,
+            keys,
+            lookups,
+            paths,
+        };
+        let mut leaves = Vec::new();
+
+        // Plan and estimate each relation alone. These are the leaves of the join trees.
+        for at in 0..planner.graph.relations.len() {
+            let side = planner.side(at, None, Vec::new());
             let Estimate { rows, cost, columns } = estimate(&side.plan);
-            own.columns.extend(columns);
-            own.columns.resize(
-                own.graph.relations[at].columns.end,
+            planner.columns.extend(columns);
+            planner.columns.resize(
+                planner.graph.relations[at].columns.end,
                 ColumnEstimate { table_rows: rows, ..ColumnEstimate::default() },
             );
-            own.sides.push(Some(side));
+            planner.sides.push(Some(side));
             leaves.push(Rc::new(JoinTree { set: 1 << at, rows, cost, parts: None }));
         }
-        let (graph, known) =
-            (&own.graph, Selectivity { columns: &own.columns, now: lowering.planning.now });
-        own.on_shares = graph.relations.iter().map(|relation| known.of_all(&relation.on)).collect();
+
+        // Estimate the selectivity of each ON clause, and of the conditions on each set of relations.
+        let graph = &planner.graph;
+        let known = Selectivity { columns: &planner.columns, now: lowering.planning.now };
+        planner.on_shares =
+            graph.relations.iter().map(|relation| known.of_all(&relation.on)).collect();
         for (set, _) in &graph.conditions {
-            own.shares.entry(*set).or_insert_with(|| {
+            planner.shares.entry(*set).or_insert_with(|| {
                 known.of_all(
                     graph.conditions.iter().filter(|(other, _)| other == set).map(|(_, part)| part),
                 )
             });
         }
+
+        // Collect the equalities as join keys, in both directions.
         for part in graph
             .conditions
             .iter()
@@ -187,16 +194,16 @@ impl<'a> JoinPlanner<'a> {
             if let Expr::Compare { op: CompareOp::Eq, left, right } = part
                 && let (a @ 1.., b @ 1..) = (graph.set_of(left), graph.set_of(right))
             {
-                own.keys.extend([(a, b, (**right).clone()), (b, a, (**left).clone())]);
+                planner.keys.extend([(a, b, (**right).clone()), (b, a, (**left).clone())]);
             }
         }
-        (own, leaves)
+        (planner, leaves)
     }
 
     /// Returns the columns that are read after the relations of a set have been joined.
     fn live_columns(&self, set: RelationSet) -> Vec<bool> {
-        let (mut live, is_open) =
-            (self.needed.clone(), |part| set.is_power_of_two() || !is_within(part, set));
+        let mut live = self.needed.clone();
+        let is_open = |part| set.is_power_of_two() || !is_within(part, set);
         let on = self
             .graph
             .relations
@@ -207,7 +214,7 @@ impl<'a> JoinPlanner<'a> {
         self.graph
             .conditions
             .iter()
-            .filter(|(own, _)| is_open(*own))
+            .filter(|(condition_set, _)| is_open(*condition_set))
             .map(|(_, part)| part)
             .chain(on)
             .for_each(|part| conjuncts::mark(part, &mut live));
@@ -229,7 +236,8 @@ impl<'a> JoinPlanner<'a> {
 
     /// Plans a relation.
     fn side(&self, at: usize, order: Option<Wanted<'_>>, more: Vec<Expr>) -> Side {
-        let (plan, (filters, needed)) = (self.graph.relations[at].plan, self.own_part(at, more));
+        let plan = self.graph.relations[at].plan;
+        let (filters, needed) = self.own_part(at, more);
         Side {
             table: join::table_of(plan, &filters, &needed),
             plan: self.lowering.wanting(order).lower((*plan).clone(), filters, needed),
@@ -250,7 +258,8 @@ impl<'a> JoinPlanner<'a> {
 
     /// Returns the range of an index that a join can read for each left row, if its right side is a table.
     fn range(&self, left: &JoinTree, right: &JoinTree) -> Option<JoinRange<'_>> {
-        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
+        let at = right.set.ilog2() as usize;
+        let disabled = self.lowering.planning.disabled;
         if right.parts.is_some() || disabled.nested_loop || disabled.index_scan {
             return None;
         }
@@ -261,20 +270,22 @@ impl<'a> JoinPlanner<'a> {
     /// Returns the conditions that decide whether two rows of a join match.
     fn matched_by(&self, left: &JoinTree, right: &JoinTree) -> Vec<&Expr> {
         match self.dependent(right.set) {
-            Some(own) => own.on.iter().collect(),
+            Some(relation) => relation.on.iter().collect(),
             None => self.due(left.set, right.set).collect(),
         }
     }
 
     /// Returns the plan of a single relation for one left row, unless a look-up does the same.
     fn parameterized(&self, left: &JoinTree, right: &JoinTree) -> Option<Rc<ParameterizedPath>> {
-        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
+        let at = right.set.ilog2() as usize;
+        let disabled = self.lowering.planning.disabled;
         if right.parts.is_some() || disabled.nested_loop || self.lookup_cost(left.set, at).is_some()
         {
             return None;
         }
         let conditions = self.matched_by(left, right);
-        let sources = conditions.iter().fold(0, |set, own| set | self.graph.set_of(own));
+        let sources =
+            conditions.iter().fold(0, |set, condition| set | self.graph.set_of(condition));
         let plan = || {
             parameterized::path(
                 &self.graph,
@@ -306,7 +317,7 @@ impl<'a> JoinPlanner<'a> {
         let pays = |cost: f64| cost < right.cost || self.lowering.planning.disabled.full_scan;
         let path = pays(RESTART * if has_keys { left.rows } else { 1.0 })
             .then(|| self.parameterized(left, right))?
-            .filter(|own| pays(own.cost))?;
+            .filter(|path| pays(path.cost))?;
         Some((
             left.rows * path.cost * if has_keys { PARAMETERIZED_GAIN } else { RANGE_TEST.recip() },
             Strategy::Parameterized,
@@ -316,7 +327,7 @@ impl<'a> JoinPlanner<'a> {
     /// Returns the cost of finding the matches of one row of `left` in the index of a relation.
     fn lookup_cost(&self, left: RelationSet, at: usize) -> Option<f64> {
         let keys = self.keys.iter().filter(|(a, b, _)| is_within(*a, left) && *b == 1 << at);
-        let sources = keys.clone().fold(0, |set, (own, ..)| set | own);
+        let sources = keys.clone().fold(0, |set, (source_set, ..)| set | source_set);
         *self.lookups.borrow_mut().entry((at, sources)).or_insert_with(|| {
             let columns = &self.graph.relations[at].columns;
             let keys: Vec<_> = keys
@@ -335,13 +346,19 @@ impl<'a> JoinPlanner<'a> {
         right: &Rc<JoinTree>,
         keeps_order: bool,
     ) -> Option<Rc<JoinTree>> {
-        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
-        let (kind, after, on) = self
-            .dependent(right.set)
-            .map_or((JoinType::Inner, 0, 1.0), |own| (own.kind, own.after, self.on_shares[at]));
+        let at = right.set.ilog2() as usize;
+        let disabled = self.lowering.planning.disabled;
+
+        // The right side of a join that is not inner stays on the right, after the relations that it depends on.
+        let (kind, after, on) =
+            self.dependent(right.set).map_or((JoinType::Inner, 0, 1.0), |relation| {
+                (relation.kind, relation.after, self.on_shares[at])
+            });
         if self.dependent(left.set).is_some() || !is_within(after, left.set) {
             return None;
         }
+
+        // Estimate the rows of the result.
         let share: f64 = self
             .shares
             .iter()
@@ -353,6 +370,8 @@ impl<'a> JoinPlanner<'a> {
             self.keys.iter().filter(|(a, b, _)| is_within(*a, left.set) && is_within(*b, right.set))
         };
         let has_keys = keys().next().is_some();
+
+        // Start with a hash table of the right side. A join that is not inner may hash a smaller left side instead.
         let hashed = |build: f64, probe: f64| {
             right.cost
                 + build * HASHED_ROW
@@ -368,6 +387,8 @@ impl<'a> JoinPlanner<'a> {
         {
             best = (hashed(left.rows, right.rows), Strategy::HashLeft);
         }
+
+        // Compare with index lookups, and then with running the right side for each left row.
         if right.parts.is_none() && has_keys && !disabled.nested_loop && !disabled.index_scan {
             let columns = &self.graph.relations[at].columns;
             if let Some(each) = self.lookup_cost(left.set, at) {
@@ -379,10 +400,10 @@ impl<'a> JoinPlanner<'a> {
                 }
             }
         }
-        if let Some(own) = self.lateral(left, right, has_keys)
-            && (own.0 < best.0 || disabled.full_scan)
+        if let Some(lateral) = self.lateral(left, right, has_keys)
+            && (lateral.0 < best.0 || disabled.full_scan)
         {
-            best = own;
+            best = lateral;
         }
         Some(Rc::new(JoinTree {
             set: left.set | right.set,
@@ -426,11 +447,9 @@ impl<'a> JoinPlanner<'a> {
                 trees.iter().filter(|right| left.set != right.set).map(move |right| (left, right))
             });
             let ranked = pairs.filter_map(|(left, right)| {
-                let (tree, is_related) = (
-                    self.joined(left, right, first.is_some())?,
-                    self.dependent(right.set).is_some()
-                        || self.shares.keys().any(|set| is_due(*set, left.set, right.set)),
-                );
+                let tree = self.joined(left, right, first.is_some())?;
+                let is_related = self.dependent(right.set).is_some()
+                    || self.shares.keys().any(|set| is_due(*set, left.set, right.set));
                 Some(((!is_related, tree.rows as u128, tree.cost as u128), tree))
             });
             let (_, best) = ranked.min_by_key(|(rank, _)| *rank)?;
@@ -464,9 +483,9 @@ impl<'a> JoinPlanner<'a> {
             conjuncts::shift_down(&mut key.expr, self.graph.relations[at].columns.start)
         });
         let rows = bounded_rows(leaves[at].rows * share);
-        let own =
+        let side_order =
             Wanted { is_approximate: wanted.is_approximate, ..Wanted::new(&keys, Some(rows)) };
-        let side = Some(self.side(at, Some(own), Vec::new()))
+        let side = Some(self.side(at, Some(side_order), Vec::new()))
             .filter(|side| keys.is_empty() || order::is_given(&side.plan, &keys))?;
 
         leaves[at] = Rc::new(JoinTree { set, rows, cost: estimate(&side.plan).cost, parts: None });

@@ -30,13 +30,13 @@ struct Searched {
 }
 
 impl Searched {
-    fn of(own: &ScanCandidate) -> Option<Self> {
-        let skips = matches!(&own.path.access, Access::Range(range) if range.skips);
-        (!skips && !own.path.narrowing.is_empty()).then(|| Self {
-            keys: KeySearch::Index(own.path.access.clone()),
-            rows: own.all_rows,
-            cost: SEEK + own.all_rows * RANGE_ROW,
-            narrowing: own.path.narrowing.clone(),
+    fn of(candidate: &ScanCandidate) -> Option<Self> {
+        let skips = matches!(&candidate.path.access, Access::Range(range) if range.skips);
+        (!skips && !candidate.path.narrowing.is_empty()).then(|| Self {
+            keys: KeySearch::Index(candidate.path.access.clone()),
+            rows: candidate.all_rows,
+            cost: SEEK + candidate.all_rows * RANGE_ROW,
+            narrowing: candidate.path.narrowing.clone(),
         })
     }
 
@@ -50,7 +50,8 @@ pub(super) fn best(
     planner: &ScanPlanner<'_>,
     plain: &[ScanCandidate],
 ) -> Option<(AccessPath, f64, f64)> {
-    let is_used = |at: &usize| plain.iter().any(|own| own.path.narrowing.contains(at));
+    // Collect searches for the conditions that no plain path uses. The plain paths can be combined with them.
+    let is_used = |at: &usize| plain.iter().any(|candidate| candidate.path.narrowing.contains(at));
     let mut all: Vec<Searched> = (0..planner.conjuncts.len())
         .filter(|at| !is_used(at))
         .filter_map(|at| of_condition(planner, at))
@@ -58,9 +59,12 @@ pub(super) fn best(
     if planner.has_values && 1 < all.len() + plain.len() {
         all.extend(plain.iter().filter_map(Searched::of));
     }
+
+    // Start with the cheapest search, and intersect it with each further one that halves the cost.
     all.sort_by(|a, b| a.total().total_cmp(&b.total()));
     let best = all.into_iter().reduce(|best, next| {
-        let (rows, cost) = (best.rows * next.rows / planner.rows.0, best.cost + next.cost);
+        let rows = best.rows * next.rows / planner.rows.0;
+        let cost = best.cost + next.cost;
         // Conditions are seldom independent, so the gain must be clear.
         if best.total() < 2.0 * (cost + rows * KEYED_ROW)
             || next.narrowing.iter().any(|at| best.narrowing.contains(at))
@@ -84,11 +88,12 @@ pub(super) fn best(
         .filter(is_in_order)
         .and_then(|wanted| wanted.rows)
         .filter(|_| planner.has_values);
-    let (cost, keys_max) = (
-        best.total(),
-        first.map_or((planner.rows.0 / 8.0).max(KEYS_MIN), |rows| (rows * planner.rows.0).sqrt())
-            as usize,
-    );
+    let cost = best.total();
+    let keys_max = first
+        .map_or((planner.rows.0 / 8.0).max(KEYS_MIN), |rows| (rows * planner.rows.0).sqrt())
+        as usize;
+
+    // A single plain path is no search. A union of one part becomes that part.
     let access = match best.keys {
         KeySearch::Index(_) => return None,
         KeySearch::Any(mut parts) if matches!(parts[..], [KeySearch::Index(_)]) => {
@@ -116,28 +121,34 @@ fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
     if POINTS_MAX < branches.len() {
         return None;
     }
+
+    // An OR becomes a union of one search for each branch. A branch can also use the simple conditions beside it.
     let shared = planner
         .conjuncts
         .iter()
         .filter(|part| matches!(part, Expr::Compare { .. } | Expr::IsNull { .. }))
         .take(SHARED_MAX);
-    let (mut parts, mut rows, mut cost) = (Vec::new(), 0.0, 0.0);
+    let mut parts = Vec::new();
+    let mut rows = 0.0;
+    let mut cost = 0.0;
     for branch in branches {
         // The first place is that of policies.
         let mut conditions = vec![Expr::constant(Datum::Bool(true))];
         conjuncts::split(branch.clone(), &mut conditions);
         let count = conditions.len();
         conditions.extend(shared.clone().cloned());
+        // Take the cheapest search that uses a condition of the branch itself.
         let inner = planner.with(&conditions);
         let plain = inner.candidates(false);
         let plain = plain
             .iter()
             .filter_map(Searched::of)
-            .filter(|own| own.narrowing.iter().any(|at| (1..count).contains(at)));
+            .filter(|search| search.narrowing.iter().any(|at| (1..count).contains(at)));
         let best = plain
             .chain((0..count).filter_map(|at| of_condition(&inner, at)))
             .min_by(|a, b| a.total().total_cmp(&b.total()))?;
         (rows, cost) = (rows + best.rows, cost + best.cost);
+        // Merge adjacent lists of keys in the same index, and flatten nested unions.
         match (parts.last_mut(), best.keys) {
             (
                 Some(KeySearch::Index(Access::Points { index, keys })),
@@ -157,13 +168,16 @@ fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
 
 /// Returns the search in an inverted index for one condition.
 fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
-    let (table, condition) = (planner.table, &planner.conjuncts[at]);
+    let table = planner.table;
+    let condition = &planner.conjuncts[at];
     let (left, right) = match condition {
         _ if (planner.lowering.planning.hides_rows)(table) => return None,
         Expr::Call { args, .. } => (args.first()?, args.get(1)?),
         Expr::Like { expr, pattern, escape: None, .. } => (&**expr, &**pattern),
         _ => return None,
     };
+
+    // Put the indexed operand on the left, and commute the operator if needed.
     let (operand, operator, value) = match condition.operator()? {
         operator if is_row_independent(right) => (left, operator, right),
         _ if !is_row_independent(left) => return None,
@@ -173,12 +187,20 @@ fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
         "<%" => (right, "%>", left),
         _ => return None,
     };
-    table.indexes.iter().enumerate().filter(|(_, own)| own.options.is_inverted).find_map(
-        |(index, own)| {
-            let column = column_of(&over_keys(own, operand))?;
-            let key = own.columns.iter().position(|key| usize::from(key.column) == column)?;
-            let ty = own.key_type(table, own.columns[key].column);
-            own.options
+
+    // Take the first usable inverted index that has the operand as a key and supports the operator.
+    table
+        .indexes
+        .iter()
+        .enumerate()
+        .filter(|(_, descriptor)| descriptor.options.is_inverted)
+        .find_map(|(index, descriptor)| {
+            let column = column_of(&over_keys(descriptor, operand))?;
+            let key =
+                descriptor.columns.iter().position(|key| usize::from(key.column) == column)?;
+            let ty = descriptor.key_type(table, descriptor.columns[key].column);
+            descriptor
+                .options
                 .term_kind(key, ty)
                 .filter(|kind| kind.supports(operator) && !ty.has_tsquery())?;
             IndexConditions::new(table, index, planner.conjuncts, planner.lowering)?;
@@ -189,6 +211,5 @@ fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
                 cost: 2.0 * SEEK,
                 narrowing: vec![at],
             })
-        },
-    )
+        })
 }

@@ -37,20 +37,21 @@ pub(super) fn bound(
     if !matches!(condition, Expr::Or(parts) if parts.iter().any(is_open)) {
         return None;
     }
-    let (mut own, mut direction) = (Keyset { types, lowering, beyond, found: Vec::new() }, None);
+    let mut keyset = Keyset { types, lowering, beyond, found: Vec::new() };
+    let mut direction = None;
     for key in columns.take_while(|key| *direction.get_or_insert(key.descending) == key.descending)
     {
         let column = usize::from(key.column);
-        match own.bounds(condition, column) {
+        match keyset.bounds(condition, column) {
             Some(values)
                 if !values.is_empty() && types.get(column).is_some_and(order::sorts_like_key) =>
             {
-                own.found.push((column, values))
+                keyset.found.push((column, values))
             }
             _ => break,
         }
     }
-    let mut values = own.found.into_iter().map(|(_, mut args)| {
+    let mut values = keyset.found.into_iter().map(|(_, mut args)| {
         args.dedup();
         if args.len() == 1 {
             args.remove(0)
@@ -79,17 +80,19 @@ impl Keyset<'_> {
                     .concat(),
             ),
             Expr::Compare { op, left, right } => {
-                let (own, op, value, _) = compared(self.types, *op, left, right, self.lowering)?;
+                let (compared_column, op, value, _) =
+                    compared(self.types, *op, left, right, self.lowering)?;
                 if op == self.beyond
                     && self
                         .found
                         .iter()
-                        .any(|(known, values)| *known == own && values.contains(&value))
+                        .any(|(known, values)| *known == compared_column && values.contains(&value))
                 {
                     return Some(Vec::new());
                 }
-                (own == column && (op == CompareOp::Eq || op.or_equal() == self.beyond.or_equal()))
-                    .then(|| vec![value])
+                (compared_column == column
+                    && (op == CompareOp::Eq || op.or_equal() == self.beyond.or_equal()))
+                .then(|| vec![value])
             }
             _ => None,
         }

@@ -32,7 +32,8 @@ pub(super) fn with_ties(
     count: i64,
     counts_groups: bool,
 ) -> PhysicalPlan {
-    let (input, limit) = (Rc::new(input), Some(Expr::constant(Datum::Int8(count))));
+    let input = Rc::new(input);
+    let limit = Some(Expr::constant(Datum::Int8(count)));
     PhysicalPlan::Limit { input, limit, offset: None, ties: Some(keys.to_vec()), counts_groups }
 }
 
@@ -44,7 +45,10 @@ impl Lowering<'_> {
         offset: Option<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
-        let (limit, offset) = (limit.map(fold), offset.map(fold));
+        let limit = limit.map(fold);
+        let offset = offset.map(fold);
+
+        // Estimate how many rows are wanted, so that the input can be planned for its first rows.
         let count = total(limit.as_ref(), offset.as_ref());
         let rows = limit
             .as_ref()
@@ -52,8 +56,10 @@ impl Lowering<'_> {
             .map(|_| count.map_or(FIRST_ROWS, |count| count.max(1) as f64));
         let unordered = self.wanting(rows.map(|_| Wanted::new(&[], rows)));
         match (input, limit) {
+            // ORDER BY with LIMIT: use a nearest-neighbour scan or an input in that order, or else keep the top rows.
             (LogicalPlan::Sort { input, keys }, Some(limit)) => {
-                let (keys, is_large) = (fold_keys(keys), self.planning.is_large(&input));
+                let keys = fold_keys(keys);
+                let is_large = self.planning.is_large(&input);
                 if let Some(plan) =
                     self.nearest(&input, Wanted::new(&keys, rows), &limit, offset.as_ref(), &needed)
                 {
@@ -87,10 +93,12 @@ impl Lowering<'_> {
                 limit,
                 offset,
             ),
+            // `OFFSET 0` without a limit needs no operator.
             (input, None) if matches!(&offset, Some(Expr::Const(count, _)) if count.as_i64() == Some(0)) => {
                 self.lower(input, Vec::new(), needed)
             }
             (mut input, limit) => {
+                // A large, filtered input may get a second plan, in case the first one finds its rows late.
                 let count = count.filter(|count| {
                     self.planning.is_large(&input) && super::fallback::applies(&mut input, *count)
                 });
@@ -131,8 +139,8 @@ impl Lowering<'_> {
         dropped: i64,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
-        let (rows, groups) =
-            (count.max(1) as f64, pass_limit(&mut input, keys, count).then_some(count));
+        let rows = count.max(1) as f64;
+        let groups = pass_limit(&mut input, keys, count).then_some(count);
         let whole = self.wanting(Some(Wanted {
             groups,
             dropped: dropped as f64,
@@ -162,7 +170,8 @@ impl Lowering<'_> {
         keys: &[Expr],
         needed: &[bool],
     ) -> Option<PhysicalPlan> {
-        let (count, wanted) = (self.order?.groups?, self.order?.keys.get(..1)?);
+        let count = self.order?.groups?;
+        let wanted = self.order?.keys.get(..1)?;
         let first = order::through(
             Some(wanted).filter(|wanted| order::reads_first(wanted, keys.len()))?,
             keys,

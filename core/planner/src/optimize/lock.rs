@@ -39,7 +39,7 @@ fn lock_scan(plan: &mut PhysicalPlan, tables: &[LockedTable]) -> Option<()> {
     let PhysicalPlan::Project { input, exprs } = plan else { return None };
     let PhysicalPlan::Scan(scan) = Rc::make_mut(input) else { return None };
     let TableScan { filter: None, limit: None, .. } = **scan else { return None };
-    let readers = exprs.iter().filter(|own| own.columns().contains(&scan.table.columns.len()));
+    let readers = exprs.iter().filter(|expr| expr.columns().contains(&scan.table.columns.len()));
     if lock.wait == LockWait::SkipLocked || 1 < readers.count() {
         return None;
     }

@@ -78,7 +78,8 @@ impl<'a> Lowering<'a> {
         conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> Option<PhysicalPlan> {
-        let (trials, nodes_max) = (&self.shared.trials, [64, 12]);
+        let trials = &self.shared.trials;
+        let nodes_max = [64, 12];
         if plan.nodes().nth(*nodes_max.get(trials.get())?).is_some() {
             return None;
         }
@@ -121,6 +122,7 @@ impl<'a> Lowering<'a> {
         mut conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
+        // Operators that cannot use the wanted order are lowered without it.
         let plain = self.wanting(None);
         match plan {
             LogicalPlan::Filter { input, predicate } => {
@@ -139,6 +141,7 @@ impl<'a> Lowering<'a> {
             }
             LogicalPlan::Sort { input, keys } => {
                 let keys = fold_keys(keys);
+                // A limit on the wanted rows applies to the input only if the wanted keys are a prefix of the sort keys.
                 let rows = self
                     .order
                     .filter(|order| keys.starts_with(order.keys))
@@ -154,6 +157,7 @@ impl<'a> Lowering<'a> {
                 plain.barrier(*input, conjuncts, needed)
             }
             LogicalPlan::Limit { input, limit, offset, ties: None } => {
+                // Conditions stay above a limit, because below it they would change which rows it counts.
                 let needed = conjuncts::marked(&conjuncts, needed);
                 filtered(plain.limited(*input, limit, offset, needed), conjuncts)
             }
@@ -216,6 +220,7 @@ impl<'a> Lowering<'a> {
     pub(super) fn blocking(self, plan: LogicalPlan) -> PhysicalPlan {
         match plan {
             LogicalPlan::Aggregate { input, keys, mut aggregates, sets } => {
+                // Fold the keys and the arguments, and mark the input columns that the aggregation reads.
                 let mut needed = vec![false; input.width()];
                 let keys: Vec<Expr> = keys.into_iter().map(fold).collect();
                 for aggregate in &mut aggregates {
@@ -228,6 +233,7 @@ impl<'a> Lowering<'a> {
                 for key in &keys {
                     conjuncts::mark(key, &mut needed);
                 }
+                // Prefer an input that reads only the ends of an index, or only the first groups.
                 let ends = ends::rows(self.wanting(None), &input, &keys, &aggregates);
                 let first = ends
                     .or_else(|| self.first_groups(&input, &keys, &needed))
@@ -237,12 +243,15 @@ impl<'a> Lowering<'a> {
                 PhysicalPlan::Aggregate { input: Rc::new(input), keys, aggregates, sets }
             }
             LogicalPlan::Limit { input, limit, offset, ties } => {
-                let (input, ties) = (Rc::new(self.whole(*input)), ties.map(fold_keys));
-                let (limit, offset) = (limit.map(fold), offset.map(fold));
+                let input = Rc::new(self.whole(*input));
+                let ties = ties.map(fold_keys);
+                let limit = limit.map(fold);
+                let offset = offset.map(fold);
                 PhysicalPlan::Limit { input, limit, offset, ties, counts_groups: false }
             }
             LogicalPlan::Recursive { number, all, first, step } => {
-                let (first, step) = (Rc::new(self.whole(*first)), Rc::new(self.whole(*step)));
+                let first = Rc::new(self.whole(*first));
+                let step = Rc::new(self.whole(*step));
                 PhysicalPlan::Recursive { number, all, first, step }
             }
             LogicalPlan::Renew { input, ctes } => {
@@ -262,7 +271,8 @@ impl<'a> Lowering<'a> {
         needed: &[bool],
     ) -> PhysicalPlan {
         let mut exprs: Vec<Expr> = exprs.into_iter().map(fold).collect();
-        let (mut below, mut above) = (Vec::new(), Vec::new());
+        let mut below = Vec::new();
+        let mut above = Vec::new();
         // A computed value may fail for a row that another condition removes.
         for conjunct in conjuncts {
             let computed =

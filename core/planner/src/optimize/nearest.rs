@@ -27,7 +27,7 @@ impl Lowering<'_> {
     ) -> Option<PhysicalPlan> {
         let has_index = |node: &LogicalPlan| match node {
             LogicalPlan::Scan { source: ScanSource::Table(table), .. } => {
-                table.indexes.iter().any(|own| own.options.is_approximate())
+                table.indexes.iter().any(|index| index.options.is_approximate())
             }
             _ => false,
         };
@@ -35,7 +35,9 @@ impl Lowering<'_> {
         if !input.nodes().any(has_index) || input.nodes().nth(64).is_some() {
             return None;
         }
-        let (mut input, mut needed, keys) = (input.clone(), needed.to_vec(), wanted.keys.to_vec());
+        let mut input = input.clone();
+        let mut needed = needed.to_vec();
+        let keys = wanted.keys.to_vec();
         keys.iter().for_each(|key| conjuncts::mark(&key.expr, &mut needed));
         self.hoist_operand(&mut input, &first[0]);
         let roughly = Wanted { keys: first, is_approximate: true, ..wanted };
@@ -65,7 +67,7 @@ impl Lowering<'_> {
         {
             for (column, subquery) in (input.width()..).zip(subqueries) {
                 if let Some(operand) =
-                    args.iter_mut().find(|own| decorrelate::is_value(own, column))
+                    args.iter_mut().find(|argument| decorrelate::is_value(argument, column))
                     && subquery.kind == SubqueryKind::Scalar
                     && initial::is_row_independent(subquery)
                     && !subquery.plan.has_expr(Expr::is_volatile)
@@ -82,7 +84,7 @@ impl Lowering<'_> {
 /// Returns the path through a vector index that has about the wanted order.
 pub(super) fn path(planner: &ScanPlanner<'_>) -> Option<AccessPath> {
     let ScanPlanner { table, conjuncts, lowering, .. } = *planner;
-    let wanted = lowering.order.filter(|own| own.is_approximate && own.rows.is_some())?;
+    let wanted = lowering.order.filter(|order| order.is_approximate && order.rows.is_some())?;
     let [SortKey { expr, descending: false, nulls_first: false }] = wanted.keys else {
         return None;
     };
@@ -98,12 +100,12 @@ pub(super) fn path(planner: &ScanPlanner<'_>) -> Option<AccessPath> {
     {
         return None;
     }
-    let usable = table.indexes.iter().enumerate().filter(|(at, own)| {
-        own.options.vector_class().is_some_and(|class| class.function == function.0)
-            && column_of(&over_keys(own, operand)) == Some(own.columns[0].column.into())
+    let usable = table.indexes.iter().enumerate().filter(|(at, index)| {
+        index.options.vector_class().is_some_and(|class| class.function == function.0)
+            && column_of(&over_keys(index, operand)) == Some(index.columns[0].column.into())
             && IndexConditions::new(table, *at, conjuncts, lowering).is_some()
     });
-    let (index, _) = usable.min_by_key(|(_, own)| own.options.predicate.is_none())?;
+    let (index, _) = usable.min_by_key(|(_, index)| index.options.predicate.is_none())?;
     let access =
         Access::Nearest { index, value: Box::new(value.clone()), distance: Box::new(expr.clone()) };
     Some(AccessPath { access, ..AccessPath::FULL })

@@ -18,6 +18,8 @@ pub(super) fn anti_joins(
     truth: bool,
     width: usize,
 ) -> Option<[(LogicalPlan, Expr); 2]> {
+    // Before: `WHERE x NOT IN (SELECT y FROM s)`. After: one anti join on `x = y`, and another with
+    // `SELECT count(*), count(y) FROM s` that removes the rows for which the condition is NULL.
     let (SubqueryKind::Compare { left, op, all, by_fields }, plan) =
         (&subquery.kind, &subquery.plan)
     else {
@@ -46,6 +48,8 @@ pub(super) fn anti_joins(
     if !applies {
         return None;
     }
+
+    // Without an equal value, the result is NULL if the subquery has rows and either side has a NULL.
     let counts = LogicalPlan::Aggregate {
         input: Box::new(plan.clone()),
         keys: Vec::new(),
@@ -62,6 +66,8 @@ pub(super) fn anti_joins(
         Expr::compare(CompareOp::Lt, Expr::constant(Datum::Int8(0)), rows.clone()),
         Expr::Or(vec![is_null, Expr::compare(CompareOp::Lt, values, rows)]),
     ]);
+
+    // The first join removes the rows that have an equal value.
     let is_equal = Expr::compare(CompareOp::Eq, left.clone(), Expr::Column(width));
     Some([(plan.clone(), is_equal), (counts, is_unknown)])
 }

@@ -95,7 +95,7 @@ pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
 /// Whether a scan returns the rows in this order.
 pub(super) fn is_scanned(scan: &TableScan, keys: &[SortKey]) -> bool {
     match &scan.partitions {
-        Some(own) => own.order.starts_with(keys),
+        Some(partitions) => partitions.order.starts_with(keys),
         None => gives(&scan.table, &scan.access, scan.reverse, keys),
     }
 }
@@ -166,7 +166,10 @@ fn is_in_order(
     no_null: bool,
     key: &SortKey,
 ) -> bool {
-    let nullable = table.columns.get(usize::from(column.column)).is_none_or(|own| own.nullable);
+    let nullable = table
+        .columns
+        .get(usize::from(column.column))
+        .is_none_or(|table_column| table_column.nullable);
     let descending = column.descending != reverse;
     // NULL is larger than all values: it comes last, or first in descending order.
     let nulls_fit = key.nulls_first == descending || no_null || !nullable;

@@ -43,6 +43,9 @@ fn simplify_join(
     let width = left.width();
     let all = width + right.width();
     needed.resize(all, false);
+
+    // A side needs no rows of nulls if one of its columns must not be null.
+    // `a LEFT JOIN b ON c WHERE b.x = 1` becomes `a JOIN b ON c WHERE b.x = 1`.
     *kind = match (
         *kind,
         present.iter().any(|at| *at < width),
@@ -55,6 +58,9 @@ fn simplify_join(
         (JoinType::Full, false, true) => JoinType::Right,
         (kind, ..) => kind,
     };
+
+    // Remove a left join whose right side is not read and matches each row at most once.
+    // `SELECT a.x FROM a LEFT JOIN b ON b.id = a.y` becomes `SELECT a.x FROM a` if `b.id` is unique.
     if *kind == JoinType::Left
         && 0 < width
         && !needed[width..].contains(&true)
@@ -70,6 +76,8 @@ fn simplify_join(
         };
         return;
     }
+
+    // Simplify both inputs, with the columns that the join itself reads or requires to be not null.
     if *kind == JoinType::Inner {
         present.extend(on.iter().flat_map(not_null_if_true));
     }

@@ -62,7 +62,9 @@ pub(super) fn compared_parameter(
     if !matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8) {
         return (lowering.new_slot(ty.without_modifier()), value.clone());
     }
-    let (expr, from, to) = (Box::new(value.clone()), DataType::Int2, DataType::Int8);
+    let expr = Box::new(value.clone());
+    let from = DataType::Int2;
+    let to = DataType::Int8;
     (lowering.new_slot(DataType::Int8), Expr::Cast { expr, from, to, explicit: true })
 }
 
@@ -76,9 +78,12 @@ pub(super) fn path(
     part: (Vec<Expr>, Vec<bool>),
 ) -> Option<ParameterizedPath> {
     let (mut filters, needed) = part;
-    let (relation, mut lateral) = (&graph.relations[at], Vec::new());
-    let own =
+    let relation = &graph.relations[at];
+    let mut lateral = Vec::new();
+    let over_relation =
         |expr: &Expr| conjuncts::renamed(expr.clone(), &|column| column - relation.columns.start);
+
+    // Find the conditions between the relation and a value of the left row. Each becomes a filter with a parameter.
     for condition in conditions.iter().filter(|condition| !condition.is_volatile()) {
         let operands = condition.children();
         let is_value = |side: &usize| {
@@ -86,7 +91,9 @@ pub(super) fn path(
                 && graph.set_of(operands[*side]) & !left == 0
         };
         let Some(side) = (0..2).filter(|_| operands.len() == 2).find(is_value) else { continue };
-        let (key, value) = (own(operands[1 - side]), operands[side]);
+        let key = over_relation(operands[1 - side]);
+        let value = operands[side];
+        // Only equalities and the operators that can search an index get a parameter.
         let parameter = match condition {
             Expr::Compare { op: CompareOp::Eq, .. } => column_of(&key)
                 .and_then(|column| stored_type(relation.plan, column))
@@ -108,6 +115,8 @@ pub(super) fn path(
     if lateral.is_empty() {
         return None;
     }
+
+    // Plan the relation with these filters. The path runs again for each left row, so it must be repeatable.
     let plan = lowering.wanting(None).trial(relation.plan, filters, needed)?;
     relation.plan.clone().is_repeatable().then(|| ParameterizedPath {
         cost: RESTART + estimate(&plan).cost,

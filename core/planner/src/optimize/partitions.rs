@@ -22,13 +22,16 @@ pub(super) fn scan(
     mut needed: Vec<bool>,
     lowering: Lowering<'_>,
 ) -> TableScan {
-    let own = table.routing();
-    let mut keys = own.map_or(Access::Full, |own| {
-        access::of_partition_key(table, &own.key, &conjuncts, lowering)
+    // Select the partitions that the conditions on the partition key allow.
+    let routing = table.routing();
+    let mut keys = routing.map_or(Access::Full, |routing| {
+        access::of_partition_key(table, &routing.key, &conjuncts, lowering)
     });
-    let is_empty =
-        conjuncts.iter().any(|own| matches!(own, Expr::Const(Datum::Bool(false) | Datum::Null, _)));
-    let selected = if is_empty { Some([].into()) } else { own.and_then(|own| own.select(&keys)) };
+    let is_empty = conjuncts
+        .iter()
+        .any(|conjunct| matches!(conjunct, Expr::Const(Datum::Bool(false) | Datum::Null, _)));
+    let selected =
+        if is_empty { Some([].into()) } else { routing.and_then(|routing| routing.select(&keys)) };
     let wanted = lowering.order.map_or(&[][..], |wanted| wanted.keys);
     wanted.iter().for_each(|key| conjuncts::mark(&key.expr, &mut needed));
     // The policies of the named table apply to the rows of its partitions.
@@ -36,37 +39,45 @@ pub(super) fn scan(
     // Many small partitions are a large table.
     let large_rows = lowering.planning.large_rows / table.part_oids().count().clamp(1, 4) as f64;
     let planning = &Planning { hides_rows: &|_| hides_rows, large_rows, ..*lowering.planning };
+
+    // Plan a scan of each selected partition.
     let parts =
         table.part_oids().filter(|oid| selected.as_ref().is_none_or(|all| all.contains(oid)));
     let plan =
         |part| part_scan(table, part, &conjuncts, &needed, Lowering { planning, ..lowering });
     let (mut scans, are_sorted): (Vec<_>, Vec<_>) =
         parts.filter_map(planning.table).map(plan).unzip();
+
+    // The wanted order needs sorted partitions. They are merged unless their ranges already give that order.
     let order = if are_sorted.contains(&false) { &[] } else { wanted };
-    let by_bounds = order.first().zip(own).filter(|(first, own)| {
-        own.strategy == PartitionStrategy::Range
-            && matches!(own.key.columns[..], [key] if first.expr == Expr::Column(key.column.into()))
-            && scans.last().map(|last| last.table.oid) != own.default_part()
+    let by_bounds = order.first().zip(routing).filter(|(first, routing)| {
+        routing.strategy == PartitionStrategy::Range
+            && matches!(routing.key.columns[..], [key] if first.expr == Expr::Column(key.column.into()))
+            && scans.last().map(|last| last.table.oid) != routing.default_part()
     });
     if by_bounds.is_some_and(|(first, _)| first.descending) {
         scans.reverse();
     }
     let merges = !order.is_empty() && by_bounds.is_none() && 1 < scans.len();
-    let is_one = matches!((&keys, own), (Access::Range(range), Some(own)) if range.prefix.len() == own.key.columns.len());
+
+    // Add up the estimates. If the whole key is fixed, only one partition is read, so take their average.
+    let is_one = matches!((&keys, routing), (Access::Range(range), Some(routing)) if range.prefix.len() == routing.key.columns.len());
     let sum = |of: fn(&Estimate) -> f64| {
         scans.iter().map(|scan| of(&scan.estimate)).sum::<f64>()
             / if is_one { scans.len().max(1) as f64 } else { 1.0 }
     };
     let estimate = Estimate {
-        rows: bounded_rows(sum(|own| own.rows)),
-        cost: sum(|own| own.cost),
+        rows: bounded_rows(sum(|estimate| estimate.rows)),
+        cost: sum(|estimate| estimate.cost),
         ..table_estimate(table, planning.statistics_of(table).as_ref())
     };
+
+    // Constant keys were applied above. Only other keys can exclude more partitions at run time.
     if keys.exprs_mut().iter().all(|value| matches!(value, Expr::Const(..))) {
         keys = Access::Full;
     }
-    let (row_ids, has_filter) =
-        (table.columns.len() < needed.len(), scans.iter().any(|scan| scan.filter.is_some()));
+    let row_ids = table.columns.len() < needed.len();
+    let has_filter = scans.iter().any(|scan| scan.filter.is_some());
     needed.truncate(table.columns.len());
     let has_blocks = !merges && scans.iter().any(|scan| scan.method == ScanMethod::Blocks);
     TableScan {
@@ -89,7 +100,8 @@ fn part_scan(
     lowering: Lowering<'_>,
 ) -> (Rc<TableScan>, bool) {
     budget::steps(8 + needed.len() / 4);
-    let (mut conjuncts, mut needed) = (conjuncts.to_vec(), needed.to_vec());
+    let mut conjuncts = conjuncts.to_vec();
+    let mut needed = needed.to_vec();
     let mut keys = lowering.order.map_or(Vec::new(), |wanted| wanted.keys.to_vec());
     if let Some(values) = table.columns_over(&part) {
         let exprs = conjuncts.iter_mut().chain(keys.iter_mut().map(|key| &mut key.expr));
@@ -104,14 +116,14 @@ fn part_scan(
 
 /// Returns which columns of a part the needed `values` read. A further element for row ids remains.
 fn needed_in(part: &TableDescriptor, values: &[Expr], needed: &[bool]) -> Vec<bool> {
-    let mut own = vec![false; part.columns.len()];
+    let mut part_needed = vec![false; part.columns.len()];
     values
         .iter()
         .zip(needed)
         .filter(|(_, is_needed)| **is_needed)
-        .for_each(|(value, _)| conjuncts::mark(value, &mut own));
-    own.extend(needed.get(values.len()));
-    own
+        .for_each(|(value, _)| conjuncts::mark(value, &mut part_needed));
+    part_needed.extend(needed.get(values.len()));
+    part_needed
 }
 
 impl TableScan {
@@ -121,7 +133,7 @@ impl TableScan {
         let needed = needed_in(part, &values, &self.needed);
         let mut scan =
             Self { table: Rc::clone(part), needed, reader: Default::default(), ..self.clone() };
-        scan.filter.iter_mut().for_each(|own| conjuncts::substitute(own, &values));
+        scan.filter.iter_mut().for_each(|filter| conjuncts::substitute(filter, &values));
         Some(scan)
     }
 }
@@ -133,18 +145,23 @@ impl Planning<'_> {
             return (self.statistics)(table);
         }
         budget::search(table.part_oids().count());
+
+        // Collect the statistics of the partitions, and find the largest partition.
         let parts = table.part_oids().filter_map(self.table);
         let all: Vec<_> =
             parts.filter_map(|part| Some((self.statistics_of(&part)?, part))).collect();
         let (largest, part) = all.iter().max_by(|a, b| a.0.rows.total_cmp(&b.0.rows))?;
         let rows: f64 = all.iter().map(|(known, _)| known.rows).sum();
+
+        // In a key column or a nearly unique one, each partition has different values, so their number is scaled up.
         let column = |at: usize| {
             let known =
                 &largest.columns[largest.position(&part.columns[table.ordinal_in(part, at)?])?];
             let column = (table.columns[at].id, known.column.1);
-            let has_own_values =
-                table.routing().is_some_and(|own| own.key.ordinals(table).any(|key| key == at))
-                    || largest.rows < 2.0 * known.distinct;
+            let has_own_values = table
+                .routing()
+                .is_some_and(|routing| routing.key.ordinals(table).any(|key| key == at))
+                || largest.rows < 2.0 * known.distinct;
             Some(if has_own_values {
                 ColumnStatistics {
                     column,

@@ -67,8 +67,8 @@ impl Lowering<'_> {
         // Whether an operand is evaluated at all can depend on a hidden row.
         let is_silent = |part: &Expr| {
             treats_equals_alike(part)
-                && !conjuncts::contains(part, |own| {
-                    !own.children().is_empty() && own.columns().is_empty()
+                && !conjuncts::contains(part, |expr| {
+                    !expr.children().is_empty() && expr.columns().is_empty()
                 })
         };
         let (below, above) = conditions.into_iter().partition(is_silent);
@@ -91,8 +91,8 @@ impl Lowering<'_> {
         on: Option<Vec<Expr>>,
         conditions: Vec<Expr>,
     ) -> PhysicalPlan {
-        let (on, needed): (Option<Vec<_>>, _) =
-            (on.map(|keys| keys.into_iter().map(fold).collect()), vec![true; input.width()]);
+        let on: Option<Vec<_>> = on.map(|keys| keys.into_iter().map(fold).collect());
+        let needed = vec![true; input.width()];
         let is_key =
             |column: &usize| on.as_ref().is_none_or(|keys| keys.contains(&Expr::Column(*column)));
         let (below, above): (Vec<_>, Vec<_>) = conditions

@@ -37,6 +37,7 @@ impl<'a> JoinRange<'a> {
         at: usize,
         table: &TableDescriptor,
     ) -> Option<Self> {
+        // A bound compares the column with a value that depends only on the left row.
         let is_left = |value: &Expr| {
             let set = graph.set_of(value);
             set != 0 && set & !left == 0 && !value.is_volatile()
@@ -56,6 +57,8 @@ impl<'a> JoinRange<'a> {
                 })
             })
         };
+
+        // Find the indexes whose first column has a lower and an upper bound. Prefer the primary key.
         let ranges =
             table.indexes.iter().filter(|index| index.options.is_plain()).filter_map(|index| {
                 let ordinal = usize::from(index.columns.first()?.column);

@@ -60,10 +60,10 @@ impl Renumber {
     /// Renumbers a scan.
     pub(super) fn scan(&self, scan: &mut TableScan) {
         self.exprs(scan.access.exprs_mut());
-        if let Some(own) = &mut scan.partitions {
-            self.exprs(own.keys.exprs_mut());
-            self.exprs(own.order.iter_mut().map(|key| &mut key.expr));
-            own.scans.iter_mut().for_each(|part| self.scan(Rc::make_mut(part)));
+        if let Some(partitions) = &mut scan.partitions {
+            self.exprs(partitions.keys.exprs_mut());
+            self.exprs(partitions.order.iter_mut().map(|key| &mut key.expr));
+            partitions.scans.iter_mut().for_each(|part| self.scan(Rc::make_mut(part)));
         }
         self.exprs(scan.filter.iter_mut().chain(&mut scan.limit).chain(&mut scan.offset));
     }

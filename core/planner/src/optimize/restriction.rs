@@ -55,8 +55,8 @@ pub(super) fn restrictions(
             }
         }
     }
-    found.retain(|own| {
-        table.get(own.column).is_some_and(|ty| match own.kind {
+    found.retain(|restriction| {
+        table.get(restriction.column).is_some_and(|ty| match restriction.kind {
             RestrictionKind::Compare(op, _) if op != CompareOp::Eq => order::sorts_like_key(ty),
             _ => order::is_like_key(ty),
         })
@@ -124,7 +124,8 @@ fn prefix_bounds(table: KeyTypes<'_>, condition: &Expr) -> Option<ImpliedBounds>
     };
     let column = column_of(text).filter(|column| table.get(*column).is_some_and(is_text))?;
     let Expr::Const(pattern, _) = pattern else { return None };
-    let (mut rest, mut start) = (pattern.as_str()?.chars().take(256), String::new());
+    let mut rest = pattern.as_str()?.chars().take(256);
+    let mut start = String::new();
     while let Some(next) = rest.next().filter(|next| !(is_like && matches!(next, '%' | '_'))) {
         start.push(if is_like && next == '\\' { rest.next()? } else { next });
     }
@@ -140,19 +141,22 @@ fn time_bounds(condition: &Expr, lowering: Lowering<'_>) -> Option<ImpliedBounds
     use DataType::{Date, Timestamp, Timestamptz};
     /// About 3,000 years in microseconds. The bounds of more distant values could overflow.
     const NEAR: i64 = 100_000_000_000_000_000;
+
+    // Match the comparison of a column, cast to a finer type, with a value that does not depend on the row.
     let Expr::Compare { op, left, right } = condition else { return None };
     let (key, value, op) =
         if is_row_independent(right) { (left, right, *op) } else { (right, left, op.flipped()) };
     let Expr::Cast {
         expr,
-        from: own @ (Date | Timestamp),
+        from: key_type @ (Date | Timestamp),
         to: finer @ (Timestamp | Timestamptz),
         ..
     } = &**key
     else {
         return None;
     };
-    let (column, (value, _)) = (column_of(expr)?, key_value(value, finer, op, lowering)?);
+    let column = column_of(expr)?;
+    let (value, _) = key_value(value, finer, op, lowering)?;
     let cast = |expr, from: &DataType, to: &DataType| Expr::Cast {
         expr: Box::new(expr),
         from: from.clone(),
@@ -166,6 +170,8 @@ fn time_bounds(condition: &Expr, lowering: Lowering<'_>) -> Option<ImpliedBounds
             Datum::Timestamptz(micros)
         })
     };
+
+    // A bound is the value moved by some days, in the type of the column. A distant value gives an infinite bound.
     let bound = |days, infinity| {
         let is_near = [(CompareOp::Gt, -NEAR), (CompareOp::Lt, NEAR)]
             .map(|(op, end)| Expr::compare(op, value.clone(), moment(end)));
@@ -180,10 +186,11 @@ fn time_bounds(condition: &Expr, lowering: Lowering<'_>) -> Option<ImpliedBounds
                 otherwise,
             },
             &Timestamp,
-            own,
+            key_type,
         )
     };
-    let (has_low, has_high) = (op.or_equal() != CompareOp::Le, op.or_equal() != CompareOp::Ge);
+    let has_low = op.or_equal() != CompareOp::Le;
+    let has_high = op.or_equal() != CompareOp::Ge;
     Some((column, [has_low.then(|| bound(-1, i64::MIN)), has_high.then(|| bound(1, i64::MAX))]))
 }
 

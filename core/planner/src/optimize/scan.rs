@@ -60,13 +60,18 @@ pub(super) fn scan(
     if table.has_parts() {
         return super::partitions::scan(&table, conjuncts, needed, lowering);
     }
-    let (planning, row_ids) = (lowering.planning, table.columns.len() < needed.len());
+    let planning = lowering.planning;
+    let row_ids = table.columns.len() < needed.len();
     needed.truncate(table.columns.len());
+
+    // Estimate the size of the table and the number of rows that pass the conditions.
     let statistics = (planning.statistics)(&table);
     let mut whole = table_estimate(&table, statistics.as_ref());
     let known = Selectivity { columns: &whole.columns, now: planning.now };
     let rows = bounded_rows(whole.rows * known.of_all(&conjuncts));
     let large = statistics.filter(|known| planning.large_rows <= known.rows);
+
+    // Choose the access path.
     let planner = ScanPlanner {
         table: &table,
         conjuncts: &conjuncts,
@@ -82,12 +87,23 @@ pub(super) fn scan(
     if planner.needs_values(&best) {
         lowering.shared.needs_values.set(true);
     }
+
+    // Scale the estimate down if the scan ends before the last row of its path.
     let rows = bounded_rows(rows.min(best.all_rows) * best.rows / best.all_rows.max(1.0));
     let first_rows = (best.rows < best.all_rows).then_some(best.rows as usize + 1);
     let ScanCandidate { path: AccessPath { access, used, reverse, .. }, method, cost, .. } = best;
+
+    // A column that a condition fixes has only one value in the result.
     for column in conjuncts.iter().filter_map(conjuncts::fixed_column) {
-        whole.columns.iter_mut().skip(column).take(1).for_each(|own| own.distinct = Some(1.0));
+        whole
+            .columns
+            .iter_mut()
+            .skip(column)
+            .take(1)
+            .for_each(|column_estimate| column_estimate.distinct = Some(1.0));
     }
+
+    // The conditions that the path does not check become the filter of the scan.
     let rest = conjuncts.into_iter().enumerate().filter(|(at, _)| !used.contains(at));
     let filter = conjuncts::join(rest.map(|(_, conjunct)| conjunct).collect());
     filter.iter().for_each(|filter| conjuncts::mark(filter, &mut needed));
@@ -117,17 +133,19 @@ impl<'a> ScanPlanner<'a> {
             .into_iter()
             .filter_map(|path| self.ordered(path))
             .map(|path| self.candidate(path));
-        all.filter(|own| own.cost.is_finite()).collect()
+        all.filter(|candidate| candidate.cost.is_finite()).collect()
     }
 
     fn best(&self) -> ScanCandidate {
-        let (planning, full) = (self.lowering.planning, self.candidate(AccessPath::FULL));
+        // Collect the paths through indexes. The lookup of a single key makes a search of several keys unnecessary.
+        let planning = self.lowering.planning;
+        let full = self.candidate(AccessPath::FULL);
         let mut all = if planning.disabled.index_scan {
             Vec::new()
         } else {
             self.candidates(self.has_values)
         };
-        let is_point = |own: &ScanCandidate| matches!(&own.path.access, Access::Points { keys, .. } if keys.len() == 1);
+        let is_point = |candidate: &ScanCandidate| matches!(&candidate.path.access, Access::Points { keys, .. } if keys.len() == 1);
         if !planning.disabled.index_scan
             && !planning.disabled.bitmap_scan
             && !all.iter().any(is_point)
@@ -142,15 +160,17 @@ impl<'a> ScanPlanner<'a> {
         }
         // The value of a parameter may be much rarer than the average one. So an index that it restricts is always used.
         let is_generic = self.conjuncts.iter().any(reads_parameter);
-        let rank = |own: &ScanCandidate| {
+        let rank = |candidate: &ScanCandidate| {
             (
-                is_generic && own.path.score <= ORDER_SCORE,
-                if self.has_values && !is_point(own) { own.cost as u64 } else { 0 },
-                Reverse(own.path.score),
+                is_generic && candidate.path.score <= ORDER_SCORE,
+                if self.has_values && !is_point(candidate) { candidate.cost as u64 } else { 0 },
+                Reverse(candidate.path.score),
             )
         };
         let best =
             all.into_iter().min_by_key(rank).unwrap_or_else(|| self.candidate(AccessPath::FULL));
+
+        // Keep this path unless it is certain to read many rows of a large table.
         if !self.is_large || !self.is_certain(&best.path) || best.rows < planning.large_rows {
             return best;
         }
@@ -158,6 +178,8 @@ impl<'a> ScanPlanner<'a> {
         let loses_order = self.lowering.order.is_some_and(|wanted| {
             wanted.rows.is_none() && best.path.reverse && best.path.score == ORDER_SCORE
         });
+
+        // Compare it with a full scan by rows or by blocks. A path that avoids a sort gets credit for that.
         let cost = self.rows.0 * BLOCK_ROW;
         let unsorted = self
             .lowering
@@ -186,11 +208,11 @@ impl<'a> ScanPlanner<'a> {
 
     /// Prefers a vector index to the best other path, unless that one finds few rows by the conditions.
     fn or_nearest(&self, other: ScanCandidate) -> ScanCandidate {
-        let Some(own) = super::nearest::path(self).map(|path| self.candidate(path)) else {
+        let Some(nearest) = super::nearest::path(self).map(|path| self.candidate(path)) else {
             return other;
         };
-        let is_few = !self.has_values || other.all_rows < CHEAP_ROWS + 2.0 * own.rows;
-        if is_few && END_SCORE <= other.path.score { other } else { own }
+        let is_few = !self.has_values || other.all_rows < CHEAP_ROWS + 2.0 * nearest.rows;
+        if is_few && END_SCORE <= other.path.score { other } else { nearest }
     }
 
     /// Whether the estimate of a path is good enough to read the whole table instead.
@@ -212,29 +234,35 @@ impl<'a> ScanPlanner<'a> {
 
     /// Whether some values of the client's parameters may need another path than the chosen one.
     fn needs_values(&self, best: &ScanCandidate) -> bool {
-        let (path, is_open) =
-            (&best.path, |at: &usize| parameters::reads_client(&self.conjuncts[*at]));
+        // Find the conditions with parameters. Lookups of keys, and searches of terms, suit all values.
+        let path = &best.path;
+        let is_open = |at: &usize| parameters::reads_client(&self.conjuncts[*at]);
         let open: Vec<usize> = (0..self.conjuncts.len()).filter(is_open).collect();
         let is_searched = matches!(&path.access, Access::Search { keys, .. } if matches!(**keys, KeySearch::Terms { .. }))
             && open == path.narrowing;
         if open.is_empty() || is_searched || matches!(path.access, Access::Points { .. }) {
             return false;
         }
+
+        // In a small table, the values matter only if an index that is not plain might check a remaining condition.
         let checks_all = open.iter().all(|at| path.used.contains(at));
         if !self.is_large {
             return !checks_all && self.table.indexes.iter().any(|index| !index.options.is_plain());
         }
+
+        // Estimate the rows for the worst values of the parameters. The path suits all values if they are few.
         let share = |at: &usize| match &self.conjuncts[*at] {
-            own if !is_open(at) => self.known.of_all([own]),
-            own => {
-                conjuncts::fixed_column(own).map_or(1.0, |column| self.known.of_commonest(column))
-            }
+            conjunct if !is_open(at) => self.known.of_all([conjunct]),
+            conjunct => conjuncts::fixed_column(conjunct)
+                .map_or(1.0, |column| self.known.of_commonest(column)),
         };
         let rows_max = self.rows.0 * path.narrowing.iter().map(share).product::<f64>();
         if rows_max <= CHEAP_ROWS {
             return false;
         }
         self.lowering.shared.uncertain_scans.update(|count| count + 1);
+
+        // A path that may read many rows is still good if it reads little more than the result.
         let has_common_value = self.has_values
             && self.lowering.planning.large_rows <= rows_max
             && open.iter().all(|at| conjuncts::fixed_column(&self.conjuncts[*at]).is_some());
@@ -276,14 +304,16 @@ impl<'a> ScanPlanner<'a> {
         let rows =
             self.rows.0 * self.known.of_all(path.narrowing.iter().map(|at| &self.conjuncts[*at]));
         let options = self.secondary(path).map(|index| &index.options);
-        let predicate = options.and_then(|own| own.bound.0.get()?.predicate.as_ref());
+        let predicate = options.and_then(|options| options.bound.0.get()?.predicate.as_ref());
         match &path.access {
             Access::Points { keys, .. } => keys.len() as f64,
             // An index of expressions without statistics was made for its condition.
             _ if END_SCORE <= path.score
-                && options.and_then(|own| own.bound.0.get()).is_some_and(|own| {
-                    own.expressions.iter().any(|key| self.known.column(key).is_none())
-                }) =>
+                && options.and_then(|options| options.bound.0.get()).is_some_and(
+                    |bound_index| {
+                        bound_index.expressions.iter().any(|key| self.known.column(key).is_none())
+                    },
+                ) =>
             {
                 rows.min(CHEAP_ROWS)
             }
@@ -292,6 +322,7 @@ impl<'a> ScanPlanner<'a> {
     }
 
     fn candidate(&self, path: AccessPath) -> ScanCandidate {
+        // A path that has the wanted order can end early, so it reads only a share of its rows.
         let all_rows = self.rows_of(&path);
         let wanted = self
             .lowering
@@ -299,6 +330,8 @@ impl<'a> ScanPlanner<'a> {
             .filter(|wanted| self.gives(&path, *wanted))
             .and_then(|wanted| wanted.rows);
         let share = wanted.map_or(1.0, |rows| (rows / self.rows.1).min(1.0));
+
+        // Choose the method and the cost of a row. A secondary index needs a lookup unless it has all columns.
         let mut read = self.needed.to_vec();
         let unchecked = self.conjuncts.iter().enumerate().filter(|(at, _)| !path.used.contains(at));
         unchecked.for_each(|(_, conjunct)| conjuncts::mark(conjunct, &mut read));
@@ -310,14 +343,15 @@ impl<'a> ScanPlanner<'a> {
             None if matches!(path.access, Access::Points { .. }) => (ScanMethod::Rows, KEYED_ROW),
             None => (ScanMethod::Rows, RANGE_ROW),
         };
+
+        // Count the seeks. A skip scan needs two for each value of its first column, and is refused if that is slow.
         let seeks = match &path.access {
             Access::Prefixes { prefixes, .. } => prefixes.len() as f64,
             Access::Range(range) if range.skips => {
                 let first = usize::from(self.table.indexes[range.index].columns[0].column);
-                let is_decoded =
-                    self.table.columns.get(first).is_some_and(|own| {
-                        is_exact(&own.ty) || matches!(own.ty, DataType::Enum(_))
-                    });
+                let is_decoded = self.table.columns.get(first).is_some_and(|column| {
+                    is_exact(&column.ty) || matches!(column.ty, DataType::Enum(_))
+                });
                 let seeks = self
                     .known
                     .distinct(&Expr::Column(first))
@@ -332,6 +366,8 @@ impl<'a> ScanPlanner<'a> {
             }
             _ => 1.0,
         };
+
+        // A row that OFFSET drops is cheap if the path checks all conditions.
         let rows = all_rows * share;
         let drops = wanted.is_some() && (0..self.conjuncts.len()).all(|at| path.used.contains(&at));
         let dropped =

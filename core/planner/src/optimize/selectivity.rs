@@ -85,9 +85,13 @@ impl<'a> Selectivity<'a> {
     /// Returns the estimate of an expression that an index contains.
     fn indexed(self, expr: &Expr) -> Option<&'a ColumnEstimate> {
         let first = expr.columns().into_iter().min()?;
-        let known = &self.columns.get(first).filter(|own| !own.expressions.is_empty())?.expressions;
+        let known =
+            &self.columns.get(first).filter(|column| !column.expressions.is_empty())?.expressions;
         let wanted = super::conjuncts::renamed(expr.normalized(), &|at| at - first);
-        known.iter().find(|own| own.0 == wanted).map(|own| &own.1)
+        known
+            .iter()
+            .find(|indexed_expr| indexed_expr.0 == wanted)
+            .map(|indexed_expr| &indexed_expr.1)
     }
 
     fn statistics(self, expr: &Expr) -> Option<&'a ColumnStatistics> {
@@ -122,26 +126,31 @@ impl<'a> Selectivity<'a> {
 
     /// Returns the share of rows that pass all conditions.
     pub(super) fn of_all<'e>(self, conditions: impl IntoIterator<Item = &'e Expr>) -> f64 {
-        let (mut share, mut ranges, mut joins) = (1.0, BTreeMap::new(), BTreeMap::new());
+        let mut share = 1.0;
+        let mut ranges = BTreeMap::new();
+        let mut joins = BTreeMap::new();
+
+        // Multiply the shares of independent conditions. Collect the bounds of each column and the join keys separately.
         for condition in conditions {
-            let own = self.of(condition);
+            let condition_share = self.of(condition);
             let Expr::Compare { op, left, right } = condition else {
-                share *= own;
+                share *= condition_share;
                 continue;
             };
             match (
                 op,
-                self.column(left).and_then(|own| {
-                    Some((left.columns().pop()?, own.origin.as_ref().map(|(_, at)| *at)))
+                self.column(left).and_then(|estimate| {
+                    Some((left.columns().pop()?, estimate.origin.as_ref().map(|(_, at)| *at)))
                 }),
                 self.column(left).zip(self.column(right)),
             ) {
                 // Several columns of a foreign key have no more combinations than the smaller table has rows.
                 (CompareOp::Eq, _, Some((a, b))) => {
-                    let (few, many) =
-                        (a.table_rows.min(b.table_rows), a.table_rows.max(b.table_rows));
+                    let few = a.table_rows.min(b.table_rows);
+                    let many = a.table_rows.max(b.table_rows);
                     let known: &mut f64 = joins.entry((few as u64, many as u64)).or_insert(1.0);
-                    *known = (*known * own).max(1.0 / few).min(own).min(*known);
+                    *known =
+                        (*known * condition_share).max(1.0 / few).min(condition_share).min(*known);
                 }
                 (
                     CompareOp::Lt | CompareOp::Le | CompareOp::Gt | CompareOp::Ge,
@@ -149,11 +158,13 @@ impl<'a> Selectivity<'a> {
                     _,
                 ) if right.columns().is_empty() => {
                     let (_, ends) = ranges.entry(column).or_insert((&**left, [None; 2]));
-                    ends[usize::from(op.holds(Ordering::Less))] = Some(own);
+                    ends[usize::from(op.holds(Ordering::Less))] = Some(condition_share);
                 }
-                _ => share *= own,
+                _ => share *= condition_share,
             }
         }
+
+        // The two bounds of a column are not independent: each removes different rows.
         let range =
             |(column, ends): (&Expr, [Option<f64>; 2])| match (ends, self.statistics(column)) {
                 ([Some(a), Some(b)], Some(known)) if a != WIDE && b != WIDE => (a + b - 1.0
@@ -169,6 +180,8 @@ impl<'a> Selectivity<'a> {
     fn of(self, condition: &Expr) -> f64 {
         let unless = |negated: &bool, share: f64| if *negated { 1.0 - share } else { share };
         budget::step();
+
+        // Use the statistics where they apply, and fixed shares otherwise.
         let share = match condition {
             Expr::And(parts) => self.of_all(parts),
             Expr::Or(parts) => {
@@ -280,13 +293,14 @@ impl<'a> Selectivity<'a> {
     }
 
     fn like(self, expr: &Expr, pattern: &Expr) -> Option<f64> {
-        let (column, pattern) = (self.statistics(expr)?, self.constant(pattern)?);
+        let column = self.statistics(expr)?;
+        let pattern = self.constant(pattern)?;
         let pattern = pattern.as_str().filter(|text| text.len() <= 256)?;
         // The texts with a start of some length are rarely more than one group of the histogram can show.
-        let rare =
-            0.5f64
-                .powi(pattern.chars().filter(|own| !matches!(own, '%' | '_')).count().clamp(1, 10)
-                    as i32);
+        let rare = 0.5f64.powi(
+            pattern.chars().filter(|character| !matches!(character, '%' | '_')).count().clamp(1, 10)
+                as i32,
+        );
         let test = |value: &Datum| {
             value
                 .as_str()

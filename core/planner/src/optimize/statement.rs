@@ -39,6 +39,8 @@ pub fn plan(
 /// Converts a bound statement into a plan that the executor can run.
 pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     PanicSite::Optimizer.pass();
+
+    // A custom plan has the values of the parameters as constants.
     if !planning.values.is_empty() {
         super::parameters::substitute(&mut bound, planning.values);
     }
@@ -52,21 +54,28 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         detached,
         lock,
     } = bound;
+
+    // CTEs are inlined only in a query that changes no rows.
     if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice())
         && detached.is_empty()
     {
         inline_ctes(query, &mut ctes, planning);
     }
-    let (shared, slots) = (&LoweringState::default(), &RefCell::new(slot_types));
+
+    // Lower the CTEs first, because their scans need the estimated rows.
+    let shared = &LoweringState::default();
+    let slots = &RefCell::new(slot_types);
     let lowering = Lowering { parameters: &parameters, slots, order: None, planning, shared };
     let note_rows = |cte: &_| shared.cte_rows.borrow_mut().push(estimate(cte).rows);
     let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).inspect(note_rows).collect();
     let lower = |root| lower_root(lowering, root);
 
-    let (root, changes) =
-        (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
+    let root = lower(root);
+    let changes = changes.into_iter().map(|(number, root)| (number, lower(root))).collect();
     let detached = (!detached.is_empty())
-        .then(|| detached.into_iter().map(|own| lowering.subquery(own)).collect());
+        .then(|| detached.into_iter().map(|subquery| lowering.subquery(subquery)).collect());
+
+    // Decide whether executions need a custom plan for the values of their parameters.
     let parameter_slots = parameters.len() + slots.borrow().len();
     let disabled = planning.disabled;
     let needs_values = planning.values.is_empty()
@@ -86,6 +95,8 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         needs_values,
         actual: Vec::new(),
     };
+
+    // Number the planner's own parameters after those of the client.
     if !slots.borrow().is_empty() {
         renumber(&mut plan, shared.deferred.take());
     }
@@ -166,41 +177,50 @@ fn read_columns(
     assignments: &[(usize, Expr)],
     returning: Option<&RowOutput>,
 ) -> Option<Vec<bool>> {
+    // The whole row is needed if its primary key changes, or if triggers, policies or the like may read any column.
     let table = &*source.table;
     let moves = table
         .primary()
         .into_iter()
         .flat_map(|key| key.ordinals(table))
-        .any(|at| assignments.iter().any(|(own, _)| *own == at));
+        .any(|at| assignments.iter().any(|(assigned_column, _)| *assigned_column == at));
     let reads_any = !table.triggers.is_empty()
-        || returning.is_some_and(|own| !own.checks.is_empty() || own.versions.is_some())
+        || returning.is_some_and(|output| !output.checks.is_empty() || output.versions.is_some())
         || table.partitioning.is_some()
         || table.parent.is_some()
         || table.is_family()
-        || table.columns.iter().any(|own| own.is_computed())
+        || table.columns.iter().any(|column| column.is_computed())
         || (lowering.planning.hides_rows)(table);
-    if moves || reads_any || !table.columns.iter().any(|own| own.ty.may_be_large()) {
+    if moves || reads_any || !table.columns.iter().any(|column| column.ty.may_be_large()) {
         return None;
     }
+
+    // Read the small columns, and those with a constraint, a rule of their type or an index.
     let constrained = BTreeSet::from_iter(
         table
             .checks
             .iter()
-            .flat_map(|own| &own.columns)
-            .chain(table.foreign_keys.iter().flat_map(|own| &own.columns)),
+            .flat_map(|check| &check.columns)
+            .chain(table.foreign_keys.iter().flat_map(|foreign_key| &foreign_key.columns)),
     );
-    let mut needed = Vec::from_iter(table.columns.iter().map(|own| {
-        !own.ty.may_be_large()
-            || own.rules != Default::default()
-            || own.ty.has_field_rules()
-            || constrained.contains(&own.id)
+    let mut needed = Vec::from_iter(table.columns.iter().map(|column| {
+        !column.ty.may_be_large()
+            || column.rules != Default::default()
+            || column.ty.has_field_rules()
+            || constrained.contains(&column.id)
     }));
     table.indexes.iter().flat_map(|index| index.ordinals(table)).for_each(|at| needed[at] = true);
-    let operands = source.subqueries.iter_mut().flat_map(|own| own.operands()).map(|own| &*own);
+
+    // Add the columns that the expressions of the statement read.
+    let operands = source
+        .subqueries
+        .iter_mut()
+        .flat_map(|subquery| subquery.operands())
+        .map(|operand| &*operand);
     assignments
         .iter()
         .map(|(_, value)| value)
-        .chain(returning.iter().flat_map(|own| own.values.iter().flatten()))
+        .chain(returning.iter().flat_map(|output| output.values.iter().flatten()))
         .chain(&source.filter)
         .chain(operands)
         .for_each(|expr| conjuncts::mark(expr, &mut needed));
@@ -233,6 +253,8 @@ fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
 
 fn renumber(plan: &mut Plan, deferred: BTreeSet<usize>) {
     let renumber = Renumber { client_count: plan.parameters.len(), deferred };
+
+    // Renumber the CTEs and the detached subqueries.
     plan.ctes.iter_mut().for_each(|cte| renumber.plan(cte));
     plan.detached.iter_mut().for_each(|all| renumber.subqueries(all));
     let assignments = |assignments: &mut Vec<(usize, Expr)>| {
@@ -247,6 +269,8 @@ fn renumber(plan: &mut Plan, deferred: BTreeSet<usize>) {
             source.filter.iter_mut().for_each(|filter| renumber.expr(filter));
         }
     };
+
+    // Renumber the changes in WITH, and the main statement.
     for root in plan.changes.iter_mut().map(|(_, root)| root).chain([&mut plan.root]) {
         match root {
             PlanRoot::Merge(merge) => renumber.plan(&mut merge.source.plan),

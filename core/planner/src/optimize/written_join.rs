@@ -23,17 +23,19 @@ fn placed(
     on: Option<Expr>,
     mut above: Vec<Expr>,
 ) -> PlacedConditions {
-    let (mut pairs, mut own) = (Vec::new(), PlacedConditions::default());
+    let mut pairs = Vec::new();
+    let mut conditions = PlacedConditions::default();
     on.into_iter().for_each(|on| conjuncts::split(fold(on), &mut pairs));
     if kind == JoinType::Inner {
         pairs.append(&mut above);
     }
     let keeps_left = order::keeps_left_order(kind);
     let is_left = |part: &Expr| conjuncts::reads_only(part, 0..left_width);
-    (own.left, own.above) = above.into_iter().partition(|part| keeps_left && is_left(part));
+    (conditions.left, conditions.above) =
+        above.into_iter().partition(|part| keeps_left && is_left(part));
     let mut pairs = factored(pairs);
     if keeps_left {
-        pairs.extend(equivalence::derived(&pairs, &own.left));
+        pairs.extend(equivalence::derived(&pairs, &conditions.left));
     }
     for mut pair in pairs {
         let constant = pair.columns().is_empty();
@@ -41,15 +43,15 @@ fn placed(
             && matches!(kind, JoinType::Inner | JoinType::Right | JoinType::Semi)
             && is_left(&pair)
         {
-            own.left.push(pair);
+            conditions.left.push(pair);
         } else if !constant && keeps_left && conjuncts::reads_only(&pair, left_width..usize::MAX) {
             conjuncts::shift_down(&mut pair, left_width);
-            own.right.push(pair);
+            conditions.right.push(pair);
         } else {
-            own.on.push(pair);
+            conditions.on.push(pair);
         }
     }
-    own
+    conditions
 }
 
 impl Lowering<'_> {
@@ -62,37 +64,50 @@ impl Lowering<'_> {
         mut read: Vec<bool>,
     ) -> PhysicalPlan {
         let (on, lateral) = condition;
+
+        // Assign each condition to an input, to the join, or to a filter above it.
         let left_width = left.width();
-        let own = placed(kind, left_width, on, conjuncts);
+        let conditions = placed(kind, left_width, on, conjuncts);
+
+        // Find the columns that each input must return.
         read.resize(left_width + right.width(), false);
-        for expr in own.on.iter().chain(&own.above).chain(lateral.iter().map(|(_, value)| value)) {
+        for expr in conditions
+            .on
+            .iter()
+            .chain(&conditions.above)
+            .chain(lateral.iter().map(|(_, value)| value))
+        {
             conjuncts::mark(expr, &mut read);
         }
-        let right_read = conjuncts::marked(&own.right, read.split_off(left_width));
-        let read = conjuncts::marked(&own.left, read);
+        let right_read = conjuncts::marked(&conditions.right, read.split_off(left_width));
+        let read = conjuncts::marked(&conditions.left, read);
+
+        // Lower the inputs. Only the left one can provide the wanted order.
         let order = self.order.filter(|order| {
             order::keeps_left_order(kind) && order::reads_first(order.keys, left_width)
         });
         let is_repeatable = !lateral.is_empty()
             && self.memoizes(&mut right)
-            && !own.right.iter().any(Expr::is_volatile);
+            && !conditions.right.iter().any(Expr::is_volatile);
         let left = join::Side {
-            table: join::table_of(&left, &own.left, &read),
-            plan: self.wanting(order).lower(left, own.left, read),
+            table: join::table_of(&left, &conditions.left, &read),
+            plan: self.wanting(order).lower(left, conditions.left, read),
         };
         let right = join::Side {
-            table: join::table_of(&right, &own.right, &right_read),
-            plan: self.wanting(None).lower(right, own.right, right_read),
+            table: join::table_of(&right, &conditions.right, &right_read),
+            plan: self.wanting(None).lower(right, conditions.right, right_read),
         };
+
+        // Choose the join method. It should keep the order if only the first rows of a sorted input are wanted.
         let ordered = order.is_some_and(|wanted| {
             wanted.rows.is_some()
                 && !wanted.keys.is_empty()
                 && order::is_given(&left.plan, wanted.keys)
         });
-        let mut plan = join::join(self, kind, [left, right], own.on, lateral, ordered);
+        let mut plan = join::join(self, kind, [left, right], conditions.on, lateral, ordered);
         if let PhysicalPlan::NestedLoop { memoizes, .. } = &mut plan {
             *memoizes = is_repeatable;
         }
-        filtered(plan, own.above)
+        filtered(plan, conditions.above)
     }
 }

@@ -71,7 +71,13 @@ impl Plan {
     /// Returns the counters of its root or of one of its changes, if it has counters.
     pub fn actual_of(&self, root: &PlanRoot) -> Option<&ActualRows> {
         let roots = self.changes.iter().map(|(_, root)| root).chain([&self.root]);
-        Some(self.actual.iter().zip(roots).find(|(_, own)| std::ptr::eq(*own, root))?.0)
+        Some(
+            self.actual
+                .iter()
+                .zip(roots)
+                .find(|(_, candidate_root)| std::ptr::eq(*candidate_root, root))?
+                .0,
+        )
     }
 }
 
@@ -122,10 +128,12 @@ impl PhysicalPlan {
 impl TableScan {
     fn add_counters(&mut self, timing: bool) {
         budget::step();
-        for part in self.partitions.iter_mut().flat_map(|own| &mut own.scans) {
+        for part in self.partitions.iter_mut().flat_map(|partitions| &mut partitions.scans) {
             Rc::make_mut(part).add_counters(timing);
         }
-        let (rows, mut search, mut open) = (ActualRows::new(timing), Vec::new(), Vec::new());
+        let rows = ActualRows::new(timing);
+        let mut search = Vec::new();
+        let mut open = Vec::new();
         if let Access::Search { keys, .. } = &self.access {
             open.push(&**keys);
         }

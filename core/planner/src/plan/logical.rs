@@ -213,8 +213,8 @@ impl LogicalPlan {
                 ScanSource::View { width, .. } => *width,
             },
             Self::Expand { input, calls, ordinality } => {
-                let own: usize = calls.iter().map(|call| call.width).sum();
-                input.width() + own + usize::from(*ordinality)
+                let calls_width: usize = calls.iter().map(|call| call.width).sum();
+                input.width() + calls_width + usize::from(*ordinality)
             }
             Self::Filter { input, .. }
             | Self::Lock { input, .. }

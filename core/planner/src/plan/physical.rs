@@ -255,8 +255,8 @@ impl PhysicalPlan {
             | Self::Work { width, .. } => *width,
             Self::Scan(scan) => scan.table.columns.len() + usize::from(scan.row_ids),
             Self::Expand { input, calls, ordinality } => {
-                let own: usize = calls.iter().map(|call| call.width).sum();
-                input.width() + own + usize::from(*ordinality)
+                let calls_width: usize = calls.iter().map(|call| call.width).sum();
+                input.width() + calls_width + usize::from(*ordinality)
             }
             Self::Filter { input, .. }
             | Self::Sort { input, .. }

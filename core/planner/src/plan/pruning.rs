@@ -37,12 +37,12 @@ fn constant(expr: &Expr) -> Option<Datum> {
 impl Partitioning {
     /// Returns the OIDs of the partitions that may have some keys. Returns `None` if all may. Only constants have an effect.
     pub fn select(&self, keys: &Access) -> Option<BTreeSet<u32>> {
-        let (mut found, constants) = (BTreeSet::new(), |exprs: &[Expr]| {
-            exprs.iter().map(constant).collect::<Option<Vec<_>>>()
-        });
+        let mut found = BTreeSet::new();
+        let constants = |exprs: &[Expr]| exprs.iter().map(constant).collect::<Option<Vec<_>>>();
         match keys {
             Access::Full | Access::Search { .. } | Access::Nearest { .. } => return None,
             Access::Prefixes { prefixes, .. } if STEPS_MAX < prefixes.len() * self.parts.len() => {
+                // Pruning would take too many steps, so all partitions are read.
                 return None;
             }
             Access::Points { keys, .. } | Access::Prefixes { prefixes: keys, .. } => {
@@ -51,6 +51,7 @@ impl Partitioning {
                 }
             }
             Access::AnyOf { prefix, array, .. } => {
+                // Each element of the array must complete a key.
                 let Datum::Array(array) = constant(array)? else { return None };
                 if prefix.len() + 1 < self.key.columns.len()
                     || STEPS_MAX < array.items.len() * self.parts.len()
@@ -77,6 +78,7 @@ impl Partitioning {
         [low, high]: [Option<&RangeBound>; 2],
         found: &mut BTreeSet<u32>,
     ) -> Option<()> {
+        // A whole key has at most one partition. A part of a key does not determine a hash.
         let width = self.key.columns.len();
         if width <= prefix.len() {
             found.extend(self.find(prefix));
@@ -90,26 +92,35 @@ impl Partitioning {
             all.resize(width + 1, rest);
             all
         };
+
+        // Convert the bounds to two ends. A bound that is missing or not constant does not restrict the keys.
         let side = |bound: Option<&RangeBound>, outer, inner| {
-            let known = bound.and_then(|own| {
-                Some((constant(&own.value)?, own.inclusive || !own.tail.is_empty()))
+            let known = bound.and_then(|bound| {
+                Some((constant(&bound.value)?, bound.inclusive || !bound.tail.is_empty()))
             });
             let rest = if matches!(known, Some((_, false))) { inner } else { outer };
             end(
                 &Vec::from_iter(
-                    prefix.iter().cloned().chain(known.map(|own| own.0)).map(RangeEnd::Value),
+                    prefix
+                        .iter()
+                        .cloned()
+                        .chain(known.map(|known_bound| known_bound.0))
+                        .map(RangeEnd::Value),
                 ),
                 rest,
             )
         };
-        let (first, last) =
-            (side(low, RangeEnd::Min, RangeEnd::Max), side(high, RangeEnd::Max, RangeEnd::Min));
+        let first = side(low, RangeEnd::Min, RangeEnd::Max);
+        let last = side(high, RangeEnd::Max, RangeEnd::Min);
+
+        // Add each partition that overlaps the range. `covered` is the end up to which the partitions leave no gap.
         let mut covered = first.clone();
         for part in &self.parts {
             work::charge(work::ROW);
             let overlaps = match &part.bound {
                 PartitionBound::Range(from, to) => {
-                    let (from, to) = (end(from, RangeEnd::Min), end(to, RangeEnd::Min));
+                    let from = end(from, RangeEnd::Min);
+                    let to = end(to, RangeEnd::Min);
                     let overlaps = from < last && first < to;
                     if overlaps && from <= covered {
                         covered = to;

@@ -225,10 +225,10 @@ impl TableScan {
 
     /// Returns the scan of the partition with the highest cost, or the scan itself.
     pub(crate) fn costliest(&self) -> &Self {
-        let parts = self.partitions.iter().flat_map(|own| &own.scans);
+        let parts = self.partitions.iter().flat_map(|partitions| &partitions.scans);
         parts
             .max_by(|a, b| a.estimate.cost.total_cmp(&b.estimate.cost))
-            .map_or(self, |own| own.costliest())
+            .map_or(self, |partition_scan| partition_scan.costliest())
     }
 }
 

@@ -30,15 +30,18 @@ pub fn printed_body(
         binder
     };
     let stored = || binder(NameResolver::Stored(resolved.clone()));
+
+    // Find the first word of each statement. It distinguishes RETURN from a query.
     let words = words(source);
     let is_block = words.first()? == "begin";
     let starts =
-        words.get(2 * usize::from(is_block)..)?.split(|own| own == ";").filter_map(<[_]>::first);
+        words.get(2 * usize::from(is_block)..)?.split(|word| word == ";").filter_map(<[_]>::first);
     let printed = budget::bounded(|| {
         let mut out = String::new();
         for (site, start) in parse_standard(source, "", &[])?.sites.iter().zip(starts) {
-            let (mut printer, form) =
-                (QueryPrinter::new(stored(), spelling, false), ResultForm::default());
+            // Print the statement.
+            let mut printer = QueryPrinter::new(stored(), spelling, false);
+            let form = ResultForm::default();
             let text = match &site.statement {
                 Statement::Query(query) if start == "return" => {
                     printer.binder.levels.push(Level::new());
@@ -52,11 +55,12 @@ pub fn printed_body(
                 }
             };
             let text = if is_block { in_lines(&text) } else { in_one_line(&text) };
+            // Parse and bind the printed text. It must have the same types and plan as the original.
             let again = parse_standard(&format!("BEGIN ATOMIC {text}; END"), "", &[])?;
             let [again] = &again.sites[..] else { return Err(unprintable()) };
             let new = NameResolver::New { resolved: Box::default(), definer, has_table: false };
-            let (new, old) =
-                (bound(binder(new), &again.statement)?, bound(stored(), &site.statement)?);
+            let new = bound(binder(new), &again.statement)?;
+            let old = bound(stored(), &site.statement)?;
             let has_types =
                 new.1.iter().zip(&old.1).all(|(one, other)| is_same_type(&one.ty, &other.ty));
             if !has_types || !are_equivalent(new.0, old.0) {
@@ -79,7 +83,7 @@ fn words(text: &str) -> Vec<String> {
             TextPart::Name(name) | TextPart::Function(name) if name.name().text != ";" => {
                 all.push(name.name().text.clone())
             }
-            TextPart::Symbol(_, own) => all.push(own.to_ascii_lowercase()),
+            TextPart::Symbol(_, symbol) => all.push(symbol.to_ascii_lowercase()),
             _ => {} // neither begins nor ends a statement
         }
         None

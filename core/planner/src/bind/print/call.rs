@@ -23,7 +23,11 @@ use shardforge_value::types::type_table::oid;
 
 /// Returns the string in a constant.
 pub(super) fn string_of(term: &PrintedTerm) -> &str {
-    if let Expr::Const(own, _) = &term.value.expr { own.as_str().unwrap_or_default() } else { "" }
+    if let Expr::Const(datum, _) = &term.value.expr {
+        datum.as_str().unwrap_or_default()
+    } else {
+        ""
+    }
 }
 
 impl QueryPrinter<'_, '_> {
@@ -33,55 +37,70 @@ impl QueryPrinter<'_, '_> {
         if let Some(kind) = plain_form(call).filter(|_| chosen.is_none()) {
             return self.form(kind, call, &Default::default(), value, indent);
         }
+
+        // Print the arguments and the keys of WITHIN GROUP, and find the types that the function takes.
         let nodes =
-            call.args.iter().map(unnamed).chain(call.within_group.iter().map(|own| &own.expr));
-        let args = nodes.map(|own| self.term(own, indent)).collect::<Result<Vec<_>, _>>()?;
+            call.args.iter().map(unnamed).chain(call.within_group.iter().map(|key| &key.expr));
+        let args = nodes.map(|node| self.term(node, indent)).collect::<Result<Vec<_>, _>>()?;
         let types = match &chosen {
-            Some(own) => self.argument_types(call, own, &args),
+            Some(candidate) => self.argument_types(call, candidate, &args),
             None if is_hypothetical(call) => hypothetical_types(&args)?,
             None => return self.special_call(call, args, value),
         };
         let of = |text| Ok(PrintedTerm::new(text, TermShape::Call, value.clone()));
+
+        // A call that was written with keywords keeps that syntax, where PostgreSQL does.
         if call.is_keyword {
-            let plain = args.iter().zip(&types).map(|(own, to)| self.typed(own.clone(), to));
+            let plain =
+                args.iter().zip(&types).map(|(argument, to)| self.typed(argument.clone(), to));
             let plain = plain.collect::<Result<Vec<_>, _>>()?;
             if let Some(text) = self.with_keywords(&call.name.name().text, &plain, &types) {
                 return of(text);
             }
         }
-        let cast = args.into_iter().zip(&types).map(|(own, to)| {
-            let own = self.coerced(own, to)?;
-            if call.distinct { self.typed(own, &of_type(&DataType::Text)) } else { Ok(own) }
+
+        // Add the casts, and separate the keys of WITHIN GROUP from the arguments.
+        let cast = args.into_iter().zip(&types).map(|(argument, to)| {
+            let argument = self.coerced(argument, to)?;
+            if call.distinct {
+                self.typed(argument, &of_type(&DataType::Text))
+            } else {
+                Ok(argument)
+            }
         });
         let mut args = cast.collect::<Result<Vec<_>, _>>()?;
         let keys = args.split_off(call.args.len().min(args.len()));
         let keys = keys.into_iter().zip(&call.within_group);
-        let keys = keys.map(|(own, item)| self.as_key(own) + direction(item));
+        let keys = keys.map(|(key, item)| self.as_key(key) + direction(item));
         let keys = Vec::from_iter(keys).join(", ");
         // A key that repeats an argument has its cast.
         let order = listed(&call.order_by, &mut |item| {
             let key = match call
                 .args
                 .iter()
-                .position(|own| *own == item.expr)
+                .position(|argument| *argument == item.expr)
                 .and_then(|at| args.get(at))
             {
-                Some(own) => own.clone(),
+                Some(argument) => argument.clone(),
                 None => self.value(&item.expr, indent)?,
             };
             Ok(self.as_key(key) + direction(item))
         })?;
+
+        // Add the schema to the name where it is needed.
         let name = match &chosen {
-            Some(Candidate { routine: Some(own), .. }) => self.spelling.exact_routine_name(own),
-            Some(Candidate { function: own, .. }) if own.name.starts_with("_pg_") => self
+            Some(Candidate { routine: Some(routine), .. }) => {
+                self.spelling.exact_routine_name(routine)
+            }
+            Some(Candidate { function: function, .. }) if function.name.starts_with("_pg_") => self
                 .spelling
                 .scope
-                .qualified(crate::catalog::snapshot::INFORMATION_SCHEMA, own.name),
-            Some(Candidate { function: own, .. }) => self
+                .qualified(crate::catalog::snapshot::INFORMATION_SCHEMA, function.name),
+            Some(Candidate { function: function, .. }) => self
                 .spelling
                 .scope
-                .member_name(own.oid, own.name)
-                .unwrap_or_else(|| quote_ident(own.name)),
+                .member_name(function.oid, function.name)
+                .unwrap_or_else(|| quote_ident(function.name)),
             None => call.name.name().text.clone(),
         };
         of(format!(
@@ -97,10 +116,10 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints FILTER and OVER.
     pub(super) fn call_clauses(&mut self, call: &FunctionCall, indent: usize) -> Printed {
-        let filter = listed(call.filter.as_slice(), &mut |own| {
-            Ok(format!(" FILTER (WHERE {})", self.filter(Some(own), indent)?))
+        let filter = listed(call.filter.as_slice(), &mut |condition| {
+            Ok(format!(" FILTER (WHERE {})", self.filter(Some(condition), indent)?))
         })?;
-        let window = listed(call.over.as_slice(), &mut |own| self.over(own, indent))?;
+        let window = listed(call.over.as_slice(), &mut |window| self.over(window, indent))?;
         Ok(filter + &after(" OVER ", &window))
     }
 
@@ -111,12 +130,14 @@ impl QueryPrinter<'_, '_> {
         chosen: &Candidate,
         args: &[PrintedTerm],
     ) -> Vec<Typed> {
-        let given = Vec::from_iter(args.iter().map(|own| &own.value));
+        let given = Vec::from_iter(args.iter().map(|argument| &argument.value));
         let Some(routine) = &chosen.routine else {
-            let place = |at: usize| match call.args.get(at).map(|own| &own.kind) {
-                Some(ExprKind::Named { name, .. }) => {
-                    chosen.function.names.iter().position(|own| *own == name.text)
-                }
+            let place = |at: usize| match call.args.get(at).map(|argument| &argument.kind) {
+                Some(ExprKind::Named { name, .. }) => chosen
+                    .function
+                    .names
+                    .iter()
+                    .position(|parameter_name| *parameter_name == name.text),
                 _ => Some(at),
             };
             let args = (0..args.len()).filter_map(|at| chosen.args.get(place(at)?).cloned());
@@ -142,17 +163,19 @@ impl QueryPrinter<'_, '_> {
         });
         let mut all = self.actual(declared.map(|ty| (ty, None)).collect(), given);
         // The bounds of a range can have a domain.
-        for ((own, given), ty) in all.iter_mut().zip(given).zip(&chosen.args) {
-            if has_range && *ty == DataType::AnyElement && own.ty.oid() == given.ty.oid() {
-                own.rules.domain = given.rules.domain;
+        for ((parameter, given), ty) in all.iter_mut().zip(given).zip(&chosen.args) {
+            if has_range && *ty == DataType::AnyElement && parameter.ty.oid() == given.ty.oid() {
+                parameter.rules.domain = given.rules.domain;
             }
         }
         // Unlike in PostgreSQL, a path can also be text.
-        for (own, given) in
+        for (parameter, given) in
             all.iter_mut().zip(given).filter(|_| chosen.function.hook == Some(BindHook::JsonPath))
         {
-            if own.ty == DataType::Text && matches!(given.ty.oid(), oid::UNKNOWN | oid::JSONPATH) {
-                own.ty = DataType::compound(oid::JSONPATH);
+            if parameter.ty == DataType::Text
+                && matches!(given.ty.oid(), oid::UNKNOWN | oid::JSONPATH)
+            {
+                parameter.ty = DataType::compound(oid::JSONPATH);
             }
         }
         all
@@ -165,11 +188,11 @@ impl QueryPrinter<'_, '_> {
         given: &[&Typed],
     ) -> Vec<Typed> {
         let (declared, domains): (Vec<_>, Vec<_>) = declared.into_iter().unzip();
-        let types = Vec::from_iter(given.iter().map(|own| own.ty.clone()));
+        let types = Vec::from_iter(given.iter().map(|argument| argument.ty.clone()));
         let actual = ActualTypes::of(&declared, &types).unwrap_or_default();
         let typed = declared.iter().zip(given.iter().copied());
         let of_generic =
-            ActualDomains::of(&self.binder, typed.filter(|own| own.1.ty != DataType::Unknown));
+            ActualDomains::of(&self.binder, typed.filter(|pair| pair.1.ty != DataType::Unknown));
         let one = |(ty, domain): (&DataType, Option<u32>)| match is_generic(ty) {
             true => of_type(&actual.actual(ty).unwrap_or(DataType::Any))
                 .ruled(TypeRules::of_domain(of_generic.actual(ty))),
@@ -197,7 +220,7 @@ impl QueryPrinter<'_, '_> {
         match (name, &args[..]) {
             _ if call.bare => return of(name.to_uppercase(), TermShape::Closed),
             ("coalesce" | "greatest" | "least", _) => {
-                let all = args.into_iter().map(|own| self.coerced(own, value));
+                let all = args.into_iter().map(|argument| self.coerced(argument, value));
                 args = all.collect::<Result<_, _>>()?;
             }
             ("nullif", [left, right]) => {
@@ -206,7 +229,8 @@ impl QueryPrinter<'_, '_> {
                 let both = self.operands(&used, [left.clone(), right.clone()])?;
                 // NULLIF cannot name the schema of a user's operator.
                 if used.is_of_user && used.has_schema() {
-                    let (test, null) = (self.infix(&used, both)?.text, self.null(value)?.text);
+                    let test = self.infix(&used, both)?.text;
+                    let null = self.null(value)?.text;
                     let text = format!("CASE WHEN {test} THEN {null} ELSE {} END", left.text);
                     return of(text, TermShape::Closed);
                 }
@@ -224,8 +248,8 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints a call with keywords between its arguments. Returns `None` if PostgreSQL prints an ordinary call.
     fn with_keywords(&self, name: &str, args: &[PrintedTerm], types: &[Typed]) -> Option<String> {
-        let texts = Vec::from_iter(args.iter().map(|own| own.text.as_str()));
-        let has_pattern = types.get(1).is_some_and(|own| own.ty == DataType::Text);
+        let texts = Vec::from_iter(args.iter().map(|argument| argument.text.as_str()));
+        let has_pattern = types.get(1).is_some_and(|parameter| parameter.ty == DataType::Text);
         let word = |at: usize| args.get(at).map_or("", string_of);
         let operand = |at: usize| self.operand(&args[at], Around::Other);
         Some(match (name, &texts[..]) {
@@ -275,19 +299,23 @@ fn hypothetical_types(args: &[PrintedTerm]) -> Result<Vec<Typed>, SqlError> {
         .cycle()
         .take(args.len());
     pairs
-        .map(|own| common(own.into_iter()).map(|ty| of_type(&ty)).map_err(|_| unprintable()))
+        .map(|pair| common(pair.into_iter()).map(|ty| of_type(&ty)).map_err(|_| unprintable()))
         .collect()
 }
 
 /// Joins the arguments of a call. Those for a VARIADIC parameter with a type become an array.
 fn arguments(call: &FunctionCall, chosen: Option<&Candidate>, args: Vec<PrintedTerm>) -> String {
     let mut all =
-        Vec::from_iter(args.into_iter().zip(&call.args).map(|(own, node)| match &node.kind {
-            ExprKind::Named { name, .. } => format!("{} => {}", quote_ident(&name.text), own.text),
-            _ => own.text,
+        Vec::from_iter(args.into_iter().zip(&call.args).map(|(argument, node)| match &node.kind {
+            ExprKind::Named { name, .. } => {
+                format!("{} => {}", quote_ident(&name.text), argument.text)
+            }
+            _ => argument.text,
         }));
     let spread = chosen.and_then(|Candidate { routine, function, .. }| match routine {
-        Some(own) => own.inputs().position(|own| own.mode == ParameterMode::Variadic),
+        Some(routine) => {
+            routine.inputs().position(|parameter| parameter.mode == ParameterMode::Variadic)
+        }
         // PostgreSQL has an overload for a single range.
         None if function.name.ends_with("multirange") && all.len() == 1 => None,
         None => (function.variadic && function.args.last() != Some(&oid::ANY))

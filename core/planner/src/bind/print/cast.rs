@@ -25,13 +25,19 @@ fn calls_function(from: &DataType, to: &Typed) -> bool {
     use DataType::{Bool, Char, Int4, InternalChar, Json, Jsonb, Name, Oid, Row};
     let is_oid = |ty: &DataType| matches!(ty, Oid | Int4) || ty.names_objects();
     match (from, &to.ty) {
-        (_, own) if to.rules.domain.is_some() || own.element().is_some() => false,
+        (_, target_type) if to.rules.domain.is_some() || target_type.element().is_some() => false,
         _ if is_limited(to) => true,
-        (_, own) if from.oid() == own.oid() || is_oid(from) && is_oid(own) => false,
+        (_, target_type)
+            if from.oid() == target_type.oid() || is_oid(from) && is_oid(target_type) =>
+        {
+            false
+        }
         (Json, Jsonb) | (Jsonb, Json) | (Row(_), _) => false,
-        (Bool | Char(_) | Name | InternalChar, own) if is_textual(own) => true,
+        (Bool | Char(_) | Name | InternalChar, target_type) if is_textual(target_type) => true,
         (_, Name | InternalChar | DataType::Regclass) => !from.names_objects(),
-        (_, own) => !is_textual(from) && !is_textual(own) || own.oid() == oid::XML,
+        (_, target_type) => {
+            !is_textual(from) && !is_textual(target_type) || target_type.oid() == oid::XML
+        }
     }
 }
 
@@ -54,8 +60,8 @@ impl QueryPrinter<'_, '_> {
         };
         let (bare, has_type) = match (datum, ty) {
             (Datum::Null, _) => ("NULL".to_owned(), false),
-            (Datum::Bool(own), _) => (own.to_string(), true),
-            (Datum::Int4(own @ 0..), DataType::Int4) => (own.to_string(), true),
+            (Datum::Bool(truth), _) => (truth.to_string(), true),
+            (Datum::Int4(integer @ 0..), DataType::Int4) => (integer.to_string(), true),
             _ => {
                 let text = datum.to_text(ty, &self.spelling.options)?;
                 let is_decimal = matches!(ty, DataType::Numeric { .. })
@@ -75,7 +81,7 @@ impl QueryPrinter<'_, '_> {
     pub(super) fn typed(&mut self, term: PrintedTerm, to: &Typed) -> TermResult {
         match (term.kind, &to.ty) {
             (TermShape::Collated(inner, name), _) => {
-                self.typed(*inner, to).map(|own| self.collated(own, name))
+                self.typed(*inner, to).map(|operand| self.collated(operand, name))
             }
             (TermShape::Row(fields), DataType::Row(row)) if row.oid != 0 => {
                 self.typed_row(fields, row, to)
@@ -137,11 +143,12 @@ impl QueryPrinter<'_, '_> {
         let places = self.binder.former_places(row, fields.len());
         let mut all = Vec::new();
         for (at, ty) in row.types().enumerate() {
-            let place = places.as_ref().map_or(Some(at), |own| own.get(at).copied().flatten());
+            let place =
+                places.as_ref().map_or(Some(at), |places| places.get(at).copied().flatten());
             let to = of_type(ty).ruled(row.rules_at(at));
-            all.push(match place.and_then(|own| fields.get(own)) {
-                Some(own) if is_limited(&to) => self.cast(own.clone(), &to)?,
-                Some(own) => self.coerced(own.clone(), &to)?,
+            all.push(match place.and_then(|place| fields.get(place)) {
+                Some(field) if is_limited(&to) => self.cast(field.clone(), &to)?,
+                Some(field) => self.coerced(field.clone(), &to)?,
                 None => self.null(&to)?,
             });
         }
@@ -177,7 +184,8 @@ impl QueryPrinter<'_, '_> {
             });
         }
         let is_constructor = matches!(term.kind, TermShape::Row(_));
-        let (mut term, name) = (self.typed(term, to)?, self.type_name(to));
+        let mut term = self.typed(term, to)?;
+        let name = self.type_name(to);
         if is_constructor && matches!(term.kind, TermShape::Closed) && to.rules.domain.is_none() {
             term.text.extend(["::", &name]);
         }
@@ -207,7 +215,7 @@ impl QueryPrinter<'_, '_> {
         indent: usize,
     ) -> TermResult {
         let (ExprKind::Array(items), DataType::Array(element)) = (&operand.kind, &to.ty) else {
-            return self.term(operand, indent).and_then(|own| self.cast(own, to));
+            return self.term(operand, indent).and_then(|term| self.cast(term, to));
         };
         let element = of_type(element).ruled(self.binder.element_rules(to.rules));
         let array = of_type(&to.ty).ruled(self.binder.array_rules(&to.ty, to.rules));

@@ -20,19 +20,21 @@ fn parts_of(statement: &Statement) -> Result<(TableRef, &[TableRef], &Returning)
     let named =
         |alias: &Option<Name>| alias.clone().map(|name| TableAlias { name, columns: Vec::new() });
     let (only, name, alias, others, returning) = match statement {
-        Statement::Insert(own) => (false, &own.table, named(&own.alias), &[][..], &own.returning),
-        Statement::Update(own) => {
-            (own.only, &own.table, own.alias.clone(), &own.from[..], &own.returning)
+        Statement::Insert(insert) => {
+            (false, &insert.table, named(&insert.alias), &[][..], &insert.returning)
         }
-        Statement::Delete(own) => {
-            (own.only, &own.table, own.alias.clone(), &own.using[..], &own.returning)
+        Statement::Update(update) => {
+            (update.only, &update.table, update.alias.clone(), &update.from[..], &update.returning)
         }
-        Statement::Merge(own) => (
-            own.only,
-            &own.table,
-            named(&own.alias),
-            std::slice::from_ref(&own.source),
-            &own.returning,
+        Statement::Delete(delete) => {
+            (delete.only, &delete.table, delete.alias.clone(), &delete.using[..], &delete.returning)
+        }
+        Statement::Merge(merge) => (
+            merge.only,
+            &merge.table,
+            named(&merge.alias),
+            std::slice::from_ref(&merge.source),
+            &merge.returning,
         ),
         _ => return Err(unprintable()),
     };
@@ -40,8 +42,8 @@ fn parts_of(statement: &Statement) -> Result<(TableRef, &[TableRef], &Returning)
 }
 
 /// Returns the query in `(columns) = (query)`. The parser gives each column a field of a row from it.
-fn shared_query(own: &Assignment) -> Option<&Query> {
-    let ExprKind::Field { operand, field } = &own.value.kind else { return None };
+fn shared_query(assignment: &Assignment) -> Option<&Query> {
+    let ExprKind::Field { operand, field } = &assignment.value.kind else { return None };
     let SetBody::Select(select) = &operand.subquery()?.body else { return None };
     let [TableRef::Query { query, .. }] = &select.from[..] else { return None };
     (field.position == operand.position).then_some(query)
@@ -57,42 +59,51 @@ impl QueryPrinter<'_, '_> {
         indent: usize,
     ) -> Printed {
         let (table, others, returning) = parts_of(statement)?;
-        let (ctes, tables) = (self.binder.visible_ctes.len(), self.tables.len());
+
+        // Enter a query level with the WITH queries, the target and the other tables.
+        let ctes = self.binder.visible_ctes.len();
+        let tables = self.tables.len();
         self.binder.levels.push(Level::new());
         self.binder.with(query)?;
         let items = self.name_items(Some(&table), others)?;
         let all = std::mem::take(&mut self.binder.level().scope);
-        let (target, mut out) = (items[0].part_of(&all), self.with(&query.with, indent)?);
+
+        // Print WITH and the tables, and then the clauses of the statement.
+        let target = items[0].part_of(&all);
+        let mut out = self.with(&query.with, indent)?;
         let word = if let Statement::Update(_) = statement { "   FROM " } else { "   USING " };
         let name = self.item(&items[0], indent)?;
         let others = after(&line(indent, word), &self.list_items(&items[1..], indent)?);
         self.binder.level().scope = all.clone();
         out += &match statement {
-            Statement::Insert(own) => {
+            Statement::Insert(insert) => {
                 self.binder.level().scope = Scope::default();
                 let rows =
-                    self.inserted(own, &target, &line(indent, "  VALUES "), indent + STEP)?;
-                let conflict =
-                    listed(own.conflict.as_slice(), &mut |it| self.conflict(it, &target, indent))?;
+                    self.inserted(insert, &target, &line(indent, "  VALUES "), indent + STEP)?;
+                let conflict = listed(insert.conflict.as_slice(), &mut |clause| {
+                    self.conflict(clause, &target, indent)
+                })?;
                 format!(" INSERT INTO {} {rows}{conflict}", items[0].with_as(name))
             }
-            Statement::Update(own) => {
-                let list = self.assignments(&own.assignments, &target, indent + STEP)?;
+            Statement::Update(update) => {
+                let list = self.assignments(&update.assignments, &target, indent + STEP)?;
                 let filter =
-                    self.rows_clause(own.filter.as_ref(), own.current_of.as_ref(), indent)?;
+                    self.rows_clause(update.filter.as_ref(), update.current_of.as_ref(), indent)?;
                 format!(" UPDATE {name} SET {list}{others}{filter}")
             }
-            Statement::Delete(own) => {
+            Statement::Delete(delete) => {
                 let filter =
-                    self.rows_clause(own.filter.as_ref(), own.current_of.as_ref(), indent)?;
+                    self.rows_clause(delete.filter.as_ref(), delete.current_of.as_ref(), indent)?;
                 format!(" DELETE FROM {name}{others}{filter}")
             }
-            Statement::Merge(own) => {
+            Statement::Merge(merge) => {
                 let sides = [&target, &items[1].part_of(&all)];
-                format!(" MERGE INTO {name}{others}{}", self.merge(own, sides, indent)?)
+                format!(" MERGE INTO {name}{others}{}", self.merge(merge, sides, indent)?)
             }
             _ => return Err(unprintable()),
         };
+
+        // Print RETURNING. For MERGE, the columns of the source come before those of the target.
         self.binder.level().scope = all;
         if let Statement::Merge(_) = statement {
             self.binder.level().scope.columns.rotate_left(target.columns.len());
@@ -117,13 +128,13 @@ impl QueryPrinter<'_, '_> {
 
     fn returning(
         &mut self,
-        own: &Returning,
+        returning: &Returning,
         target: &Scope,
         form: ResultForm<'_>,
         indent: usize,
     ) -> Printed {
         let mut given = Vec::new();
-        for version in &own.versions {
+        for version in &returning.versions {
             let name = &version.name.text;
             if !self.binder.level().scope.has_table(None, name) {
                 self.add_copy(target, name);
@@ -133,7 +144,7 @@ impl QueryPrinter<'_, '_> {
         }
         let versions = format!(" WITH ({})", given.join(", "));
         let words = line(indent, "  RETURNING") + when(!given.is_empty(), &versions);
-        Ok(after(&words, &self.outputs(&own.items, form, indent)?.0))
+        Ok(after(&words, &self.outputs(&returning.items, form, indent)?.0))
     }
 
     /// Prints the present name of a column that gets a value, with its subscripts and fields. Also returns their type.
@@ -172,8 +183,9 @@ impl QueryPrinter<'_, '_> {
             shared_query(one).is_some() && one.value.position == other.value.position
         });
         listed(&Vec::from_iter(groups), &mut |group| {
-            let columns =
-                group.iter().map(|own| self.assigned(&own.column, &own.subscripts, target, indent));
+            let columns = group.iter().map(|assignment| {
+                self.assigned(&assignment.column, &assignment.subscripts, target, indent)
+            });
             let (names, types): (Vec<_>, Vec<_>) = columns.collect::<Result<_, _>>()?;
             Ok(match shared_query(&group[0]) {
                 Some(query) => {
@@ -189,23 +201,33 @@ impl QueryPrinter<'_, '_> {
     }
 
     /// Prints the columns and the rows of an INSERT. `keyword` precedes a single row.
-    fn inserted(&mut self, own: &Insert, target: &Scope, keyword: &str, indent: usize) -> Printed {
-        let InsertSource::Query(query) = &own.source else {
+    fn inserted(
+        &mut self,
+        insert: &Insert,
+        target: &Scope,
+        keyword: &str,
+        indent: usize,
+    ) -> Printed {
+        let InsertSource::Query(query) = &insert.source else {
             return Ok("DEFAULT VALUES".to_owned());
         };
+
+        // Print the target columns. Without a list, these are all columns of the table.
         let mut columns = Vec::new();
-        for (at, name) in own.columns.iter().enumerate() {
+        for (at, name) in insert.columns.iter().enumerate() {
             columns.push(self.assigned(
                 name,
-                own.parts.get(at).map_or(&[], Vec::as_slice),
+                insert.parts.get(at).map_or(&[], Vec::as_slice),
                 target,
                 indent,
             )?);
         }
-        if own.columns.is_empty() {
-            columns.extend(target.columns.iter().map(|own| self.whole_column(own)));
+        if insert.columns.is_empty() {
+            columns.extend(target.columns.iter().map(|column| self.whole_column(column)));
         }
         let (mut names, types): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+
+        // Print the source, and keep only as many column names as it has values.
         let rows = match &query.body {
             SetBody::Values(rows) if !has_clauses(query) => {
                 let all = self.rows(rows, &types, indent)?;
@@ -227,7 +249,7 @@ impl QueryPrinter<'_, '_> {
                 )?
             }
         };
-        let overriding = own.overriding.map_or("", |own| match own {
+        let overriding = insert.overriding.map_or("", |overriding| match overriding {
             Overriding::System => "OVERRIDING SYSTEM VALUE ",
             Overriding::User => "OVERRIDING USER VALUE ",
         });
@@ -235,15 +257,16 @@ impl QueryPrinter<'_, '_> {
     }
 
     fn conflict(&mut self, clause: &OnConflict, target: &Scope, indent: usize) -> Printed {
+        // Print the conflict target: the keys with their predicate, or the present name of the constraint.
         self.binder.level().scope = target.clone();
         let arbiter = match &clause.target {
             ConflictTarget::Any => String::new(),
             ConflictTarget::Keys(keys, predicate) => {
                 let outer = self.bare_depth.replace(self.binder.levels.len());
                 let keys = listed(keys, &mut |key| {
-                    let own = self.value(&key.value.expr, indent + STEP)?;
+                    let term = self.value(&key.value.expr, indent + STEP)?;
                     let is_plain = matches!(
-                        (&key.value.expr.kind, &own.kind),
+                        (&key.value.expr.kind, &term.kind),
                         (ExprKind::Function(_), TermShape::Call) | (ExprKind::Column(_), _)
                     );
                     let collation =
@@ -251,7 +274,7 @@ impl QueryPrinter<'_, '_> {
                     let class = listed(key.class.as_slice(), &mut |name| {
                         Ok(self.spelling.scope.shown_class("btree", &name.name().text))
                     })?;
-                    Ok(enclosed(own.text, !is_plain)
+                    Ok(enclosed(term.text, !is_plain)
                         + &after(" COLLATE ", &collation)
                         + &after(" ", &class))
                 })?;
@@ -264,17 +287,19 @@ impl QueryPrinter<'_, '_> {
                     .binder
                     .resolver
                     .resolved()
-                    .and_then(|own| own.routines.get(&arbiter_key(name.position)));
+                    .and_then(|resolved| resolved.routines.get(&arbiter_key(name.position)));
                 let index = oid.and_then(|oid| self.spelling.scope.catalog.relation_by_oid(*oid));
                 format!(
                     " ON CONSTRAINT {}",
-                    quote_ident(index.map_or(&name.text, |own| own.name()))
+                    quote_ident(index.map_or(&name.text, |index| index.name()))
                 )
             }
         };
         let Some(update) = &clause.update else {
             return Ok(format!(" ON CONFLICT{arbiter} DO NOTHING"));
         };
+
+        // DO UPDATE can also read the proposed row, as `excluded`.
         self.add_copy(target, "excluded");
         let list = self.assignments(&update.assignments, target, indent + STEP)?;
         let filter = self.rows_clause(update.filter.as_ref(), None, indent)?;
@@ -284,14 +309,18 @@ impl QueryPrinter<'_, '_> {
     /// Prints ON and the clauses after it.
     fn merge(
         &mut self,
-        own: &MergeStatement,
+        merge: &MergeStatement,
         [target, source]: [&Scope; 2],
         indent: usize,
     ) -> Printed {
-        let (inner, both) = (indent + STEP, self.binder.level().scope.clone());
-        let mut out = line(indent, "   ON ") + &self.filter(Some(&own.on), inner)?;
-        let has_sides = own.clauses.iter().any(|own| !own.has_source);
-        for clause in &own.clauses {
+        let inner = indent + STEP;
+        let both = self.binder.level().scope.clone();
+        let mut out = line(indent, "   ON ") + &self.filter(Some(&merge.on), inner)?;
+
+        // BY TARGET is printed only if the statement also has a clause BY SOURCE.
+        let has_sides = merge.clauses.iter().any(|clause| !clause.has_source);
+        for clause in &merge.clauses {
+            // Each clause can read only the sides that have a row in its case.
             let (words, scope) = match (clause.has_source, clause.has_target) {
                 (true, true) => ("MATCHED", &both),
                 (true, false) if has_sides => ("NOT MATCHED BY TARGET", source),
@@ -306,10 +335,10 @@ impl QueryPrinter<'_, '_> {
                     format!("UPDATE SET {}", self.assignments(list, target, inner)?)
                 }
                 MergeVerb::Delete => "DELETE".to_owned(),
-                MergeVerb::Insert(own) => {
+                MergeVerb::Insert(insert) => {
                     format!(
                         "INSERT {}",
-                        self.inserted(own, target, &line(indent, "     VALUES "), inner)?
+                        self.inserted(insert, target, &line(indent, "     VALUES "), inner)?
                     )
                 }
                 MergeVerb::Nothing => "DO NOTHING".to_owned(),

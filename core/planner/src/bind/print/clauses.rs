@@ -26,13 +26,13 @@ pub(super) fn direction(item: &OrderItem) -> &'static str {
 /// Adds the keys in items of GROUP BY to a list. Returns false unless the items stand for one set.
 fn add_keys<'e>(items: &'e [ast::Expr], keys: &mut Vec<&'e ast::Expr>) -> bool {
     budget::step();
-    items.iter().all(|own| match &own.kind {
+    items.iter().all(|expr| match &expr.kind {
         ExprKind::GroupingSets { kind, items } => {
             *kind == GroupingKind::Sets && items.len() == 1 && add_keys(items, keys)
         }
         ExprKind::Row(items) => add_keys(items, keys),
         _ => {
-            keys.push(own);
+            keys.push(expr);
             true
         }
     })
@@ -40,9 +40,9 @@ fn add_keys<'e>(items: &'e [ast::Expr], keys: &mut Vec<&'e ast::Expr>) -> bool {
 
 /// Joins the texts of keys, each once.
 fn distinct(keys: impl Iterator<Item = Printed>) -> Printed {
-    let (mut all, mut seen) =
-        (keys.collect::<Result<Vec<_>, _>>()?, std::collections::BTreeSet::new());
-    all.retain(|own| seen.insert(own.clone()));
+    let mut all = keys.collect::<Result<Vec<_>, _>>()?;
+    let mut seen = std::collections::BTreeSet::new();
+    all.retain(|key| seen.insert(key.clone()));
     Ok(all.join(", "))
 }
 
@@ -61,7 +61,7 @@ impl QueryPrinter<'_, '_> {
         budget::search(outputs.len());
         let at = match &key.kind {
             ExprKind::Column(name) if name.len() == 1 => {
-                outputs.iter().position(|own| own.0 == name[0].text)
+                outputs.iter().position(|output| output.0 == name[0].text)
             }
             _ if outputs.is_empty() => None,
             _ => ordinal(key, outputs.len(), "ORDER BY")?,
@@ -70,7 +70,7 @@ impl QueryPrinter<'_, '_> {
             budget::build(outputs[at].1.len());
             return Ok(outputs[at].1.clone());
         }
-        self.value(key, indent).map(|own| self.as_key(own))
+        self.value(key, indent).map(|term| self.as_key(term))
     }
 
     /// Prints the items of GROUP BY. A list in parentheses is one item only within grouping sets.
@@ -82,7 +82,7 @@ impl QueryPrinter<'_, '_> {
     ) -> Printed {
         let mut plain = Vec::new();
         if add_keys(keys, &mut plain) && !plain.is_empty() {
-            return distinct(plain.into_iter().map(|own| self.group(own, outputs, indent)));
+            return distinct(plain.into_iter().map(|key| self.group(key, outputs, indent)));
         }
         listed(keys, &mut |key| match &key.kind {
             ExprKind::Row(items) if !items.is_empty() => self.groups(items, outputs, indent),
@@ -103,7 +103,7 @@ impl QueryPrinter<'_, '_> {
                 let word = if *kind == GroupingKind::Cube { "CUBE" } else { "ROLLUP" };
                 Ok(format!(
                     "{word}({})",
-                    listed(items, &mut |own| self.group(own, outputs, indent))?
+                    listed(items, &mut |part| self.group(part, outputs, indent))?
                 ))
             }
             ExprKind::Row(items) => {
@@ -117,13 +117,13 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints the items of GROUPING SETS. Each set has parentheses.
     fn sets(&mut self, items: &[ast::Expr], outputs: &[Output], indent: usize) -> Printed {
-        listed(items, &mut |own| match &own.kind {
+        listed(items, &mut |set| match &set.kind {
             ExprKind::GroupingSets { kind: GroupingKind::Sets, items } => {
                 self.sets(items, outputs, indent)
             }
-            ExprKind::GroupingSets { .. } => self.group(own, outputs, indent),
+            ExprKind::GroupingSets { .. } => self.group(set, outputs, indent),
             ExprKind::Row(items) => Ok(format!("({})", self.groups(items, outputs, indent)?)),
-            _ => Ok(format!("({})", self.group(own, outputs, indent)?)),
+            _ => Ok(format!("({})", self.group(set, outputs, indent)?)),
         })
     }
 
@@ -139,7 +139,7 @@ impl QueryPrinter<'_, '_> {
     /// Prints a window after OVER. One that equals a window of the clause WINDOW gets its name.
     pub(super) fn over(&mut self, window: &Window, indent: usize) -> Printed {
         let named = &self.binder.level().named_windows;
-        match named.iter().find(|own| own.1 == *window) {
+        match named.iter().find(|named_window| named_window.1 == *window) {
             Some((name, _)) => Ok(quote_ident(name)),
             None => self.window(window, indent),
         }
@@ -150,23 +150,27 @@ impl QueryPrinter<'_, '_> {
         if window.is_name {
             return Ok(base);
         }
-        let keys = distinct(window.partition_by.iter().map(|own| self.key(own, &[], indent)))?;
+        let keys = distinct(window.partition_by.iter().map(|key| self.key(key, &[], indent)))?;
         let parts = [
             base,
             after("PARTITION BY ", &keys),
             after("ORDER BY ", &self.order(&window.order_by, &[], indent)?),
-            listed(window.frame.as_slice(), &mut |own| self.frame(own, window, indent))?,
+            listed(window.frame.as_slice(), &mut |frame| self.frame(frame, window, indent))?,
         ];
         Ok(format!(
             "({})",
-            Vec::from_iter(parts.into_iter().filter(|own| !own.is_empty())).join(" ")
+            Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ")
         ))
     }
 
     fn frame(&mut self, frame: &WindowFrame, window: &Window, indent: usize) -> Printed {
-        let key = window.order_by.first().map(|own| self.binder.type_of(&own.expr)).transpose()?;
+        let key = window
+            .order_by
+            .first()
+            .map(|order_item| self.binder.type_of(&order_item.expr))
+            .transpose()?;
         // The type is that of a string as an offset.
-        let (unit, ty) = match (frame.unit, key.map(|own| own.ty)) {
+        let (unit, ty) = match (frame.unit, key.map(|key| key.ty)) {
             (FrameUnit::Rows, _) => ("ROWS", DataType::Int8),
             (FrameUnit::Groups, _) => ("GROUPS", DataType::Int8),
             (FrameUnit::Range, Some(DataType::Float4)) => ("RANGE", DataType::Float8),
@@ -179,8 +183,8 @@ impl QueryPrinter<'_, '_> {
             FrameExclusion::Group => " EXCLUDE GROUP",
             FrameExclusion::Ties => " EXCLUDE TIES",
         };
-        let mut bound = |own: &FrameBound| -> Printed {
-            Ok(match own {
+        let mut bound = |frame_bound: &FrameBound| -> Printed {
+            Ok(match frame_bound {
                 FrameBound::UnboundedPreceding => "UNBOUNDED PRECEDING".to_owned(),
                 FrameBound::Preceding(offset) => {
                     self.value_as(offset, &ty, indent)?.text + " PRECEDING"
@@ -224,8 +228,12 @@ impl QueryPrinter<'_, '_> {
                 },
             );
         }
+
+        // Print a locking clause for each table that a lock names, or for all tables if it names none.
         let mut tables = Vec::new();
-        from.iter().filter(|_| !query.locking.is_empty()).for_each(|own| own.lockable(&mut tables));
+        from.iter()
+            .filter(|_| !query.locking.is_empty())
+            .for_each(|from_item| from_item.lockable(&mut tables));
         for lock in &query.locking {
             budget::steps(tables.len() * (1 + lock.of.len()));
             let wait = match lock.wait {
@@ -233,7 +241,8 @@ impl QueryPrinter<'_, '_> {
                 LockWait::NoWait => " NOWAIT",
                 LockWait::SkipLocked => " SKIP LOCKED",
             };
-            let named = lock.of.iter().filter_map(|name| tables.iter().find(|own| own.0 == name));
+            let named =
+                lock.of.iter().filter_map(|name| tables.iter().find(|table| table.0 == name));
             for (_, name) in named.chain(tables.iter().filter(|_| lock.of.is_empty())) {
                 out += &line(
                     indent,

@@ -25,13 +25,13 @@ impl QueryPrinter<'_, '_> {
     fn named(&self, value: &Expr) -> Option<PrintedTerm> {
         let untyped = |text, kind| Some(PrintedTerm::new(text, kind, of_type(&DataType::Unknown)));
         let system = system_name(value);
-        if let Some(own) = self.column(system.map_or(value, |own| own.0)) {
-            let name = system.map_or(own.name.as_str(), |own| own.1);
-            let table = own.table.as_deref();
+        if let Some(column) = self.column(system.map_or(value, |system_column| system_column.0)) {
+            let name = system.map_or(column.name.as_str(), |system_column| system_column.1);
+            let table = column.table.as_deref();
             let table = table.filter(|_| self.bare_depth != Some(self.binder.levels.len()));
             let parts = Vec::from_iter(table.into_iter().chain([name]).map(quote_ident));
             // The table for the VALUE of a domain has no name.
-            let is_value = own.table.as_deref() == Some("");
+            let is_value = column.table.as_deref() == Some("");
             return untyped(
                 parts.join("."),
                 if is_value { TermShape::Closed } else { TermShape::Column(name.to_owned()) },
@@ -54,23 +54,23 @@ impl QueryPrinter<'_, '_> {
     fn column(&self, value: &Expr) -> Option<&PrintedColumn> {
         let mut captures = self.binder.levels.iter().flat_map(|level| &level.captures);
         let value = match value {
-            Expr::Param(slot) => &captures.find(|own| own.0 == *slot)?.1,
+            Expr::Param(slot) => &captures.find(|capture| capture.0 == *slot)?.1,
             _ => value,
         };
         let Expr::Column(at) = value else { return None };
-        std::iter::successors(self.columns.get(*at), |own| self.columns.get(own.same?)).last()
+        std::iter::successors(self.columns.get(*at), |column| self.columns.get(column.same?)).last()
     }
 
     /// Prints a parameter of a routine. Beside a table, its name follows that of the routine.
     fn parameter(&self, at: usize) -> Option<PrintedTerm> {
         let routine = &self.binder.inlined.as_ref()?.routine;
-        let own = routine.inputs().nth(at)?;
-        let text = match own.name.as_str() {
+        let parameter = routine.inputs().nth(at)?;
+        let text = match parameter.name.as_str() {
             "" => format!("${}", at + 1),
             name if self.tables.is_empty() => quote_ident(name),
             name => format!("{}.{}", quote_ident(&routine.name), quote_ident(name)),
         };
-        Some(PrintedTerm::new(text, TermShape::Closed, of_type(&own.ty)))
+        Some(PrintedTerm::new(text, TermShape::Closed, of_type(&parameter.ty)))
     }
 
     /// Prints `(operand).field`, which is `node`. The field of a table's row is its column.
@@ -82,12 +82,14 @@ impl QueryPrinter<'_, '_> {
         indent: usize,
     ) -> TermResult {
         if node.is_all_fields() && matches!(operand.kind, ExprKind::Column(_)) {
-            return self.binder.expr(node).and_then(|own| self.reference(&own));
+            return self.binder.expr(node).and_then(|value| self.reference(&value));
         }
         let row = self.term(operand, indent)?;
         match (&row.kind, &row.value.ty) {
             _ if node.is_all_fields() => Ok(row),
-            (TermShape::WholeRow, _) => self.binder.expr(node).and_then(|own| self.reference(&own)),
+            (TermShape::WholeRow, _) => {
+                self.binder.expr(node).and_then(|value| self.reference(&value))
+            }
             // The parser has made this node of `(columns) = ROW(table.*)`.
             (TermShape::Row(all), DataType::Row(ty)) if field.position == operand.position => {
                 let at = self.binder.field_position(ty, &field.text);

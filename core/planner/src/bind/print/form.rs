@@ -15,7 +15,9 @@ use shardforge_value::types::type_table::oid;
 
 /// Returns the clause FORMAT JSON, or an empty text.
 pub(super) fn format_clause(format: Option<bool>) -> String {
-    format.map(|own| format!(" FORMAT JSON{}", when(own, " ENCODING UTF8"))).unwrap_or_default()
+    format
+        .map(|has_encoding| format!(" FORMAT JSON{}", when(has_encoding, " ENCODING UTF8")))
+        .unwrap_or_default()
 }
 
 impl QueryPrinter<'_, '_> {
@@ -29,10 +31,13 @@ impl QueryPrinter<'_, '_> {
         indent: usize,
     ) -> TermResult {
         use FormKind::*;
-        let (args, unique) = (&call.args[..], when(clauses.is_unique, " WITH UNIQUE KEYS"));
+        let args = &call.args[..];
+        let unique = when(clauses.is_unique, " WITH UNIQUE KEYS");
         let of = |text| Ok(PrintedTerm::new(text, TermShape::Closed, value.clone()));
         let returning =
             format!(" RETURNING {}{}", self.type_name(value), format_clause(clauses.format));
+
+        // Print the text between the parentheses. The first three forms have no name and are complete here.
         let content = match kind {
             JsonInput => {
                 return of(self.value(&args[0], indent)?.text + &format_clause(clauses.format));
@@ -50,11 +55,11 @@ impl QueryPrinter<'_, '_> {
             JsonScalar => self.value(&args[0], indent)?.text,
             JsonSerialize => self.value_as(&args[0], &DataType::Json, indent)?.text + &returning,
             JsonObject | JsonObjectAgg => {
-                let pairs = listed(args.as_chunks().0, &mut |[key, own]| {
+                let pairs = listed(args.as_chunks().0, &mut |[key, member_value]| {
                     Ok(format!(
                         "{} : {}",
                         self.term(key, indent)?.text,
-                        self.value(own, indent)?.text
+                        self.value(member_value, indent)?.text
                     ))
                 })?;
                 pairs
@@ -63,7 +68,7 @@ impl QueryPrinter<'_, '_> {
                     + &returning
             }
             JsonArray | JsonArrayAgg => {
-                listed(args, &mut |own| Ok(self.value(own, indent)?.text))?
+                listed(args, &mut |element| Ok(self.value(element, indent)?.text))?
                     + &after(" ORDER BY ", &self.order(&call.order_by, &[], indent)?)
                     + when(clauses.skips_nulls == Some(false), " NULL ON NULL")
                     + &returning
@@ -75,7 +80,7 @@ impl QueryPrinter<'_, '_> {
                 self.json_path(&args[1], indent)?,
                 after(
                     " PASSING ",
-                    &listed(&args[2..], &mut |own| self.labeled(own, true, indent))?
+                    &listed(&args[2..], &mut |variable| self.labeled(variable, true, indent))?
                 ),
                 when(kind != JsonExists, &returning),
                 self.path_clauses(kind, clauses, value, indent)?
@@ -86,6 +91,8 @@ impl QueryPrinter<'_, '_> {
         };
         let name = call.name.name().text.to_uppercase();
         let text = format!("{name}({content}){}", self.call_clauses(call, indent)?);
+
+        // XMLSERIALIZE yields text, which is then cast to the result type.
         if kind == XmlSerialize {
             return self
                 .cast(PrintedTerm::new(text, TermShape::Closed, of_type(&DataType::Text)), value);
@@ -95,7 +102,7 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints the query of JSON_ARRAY. The parser has put it into the FROM of another one.
     fn array_query(&mut self, array: &ast::Expr, indent: usize) -> Printed {
-        let Some(SetBody::Select(select)) = array.subquery().map(|own| &own.body) else {
+        let Some(SetBody::Select(select)) = array.subquery().map(|query| &query.body) else {
             return Err(unprintable());
         };
         let [TableRef::Query { query, .. }] = &select.from[..] else { return Err(unprintable()) };
@@ -104,8 +111,8 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints a path. A constant has no cast.
     pub(super) fn json_path(&mut self, path: &ast::Expr, indent: usize) -> Printed {
-        let own = self.value_as(path, &DataType::compound(oid::JSONPATH), indent)?;
-        Ok(if let TermShape::Constant(bare) = own.kind { bare } else { own.text })
+        let term = self.value_as(path, &DataType::compound(oid::JSONPATH), indent)?;
+        Ok(if let TermShape::Constant(bare) = term.kind { bare } else { term.text })
     }
 
     /// Prints `value AS name`. With `is_text`, a literal gets that type.
@@ -143,8 +150,8 @@ impl QueryPrinter<'_, '_> {
                 Some(JsonBehavior::Truth(None)) => "UNKNOWN",
                 Some(JsonBehavior::Empty("[]")) => "EMPTY ARRAY",
                 Some(JsonBehavior::Empty(_)) => "EMPTY OBJECT",
-                Some(JsonBehavior::Default(own)) => {
-                    &format!("DEFAULT {}", self.value_as(own, &result.ty, indent)?.text)
+                Some(JsonBehavior::Default(default)) => {
+                    &format!("DEFAULT {}", self.value_as(default, &result.ty, indent)?.text)
                 }
             };
             out += &format!(" {words} ON {event}");
@@ -159,20 +166,25 @@ impl QueryPrinter<'_, '_> {
         result: &Typed,
         indent: usize,
     ) -> Printed {
-        let (xml, text) = (&of_type(&DataType::compound(oid::XML)), &of_type(&DataType::Text));
+        let xml = &of_type(&DataType::compound(oid::XML));
+        let text = &of_type(&DataType::Text);
         match kind {
             FormKind::XmlConcat => return self.all_as(args, xml, indent),
             FormKind::XmlForest => {
-                return listed(args, &mut |own| self.labeled(own, false, indent));
+                return listed(args, &mut |element| self.labeled(element, false, indent));
             }
             _ => {} // its first argument has a meaning of its own
         }
-        let (first, rest) = (self.term(&args[0], indent)?, &args[1..]);
+
+        // The first argument is a name, the choice of DOCUMENT or CONTENT, or the value of XMLROOT.
+        let first = self.term(&args[0], indent)?;
+        let rest = &args[1..];
         let name = format!("NAME {}", quote_ident(string_of(&first)));
         let word = if first.text == "true" { "DOCUMENT" } else { "CONTENT" };
-        Ok(match (kind, rest.first().map(|own| &own.kind)) {
+        Ok(match (kind, rest.first().map(|argument| &argument.kind)) {
             (FormKind::XmlElement, Some(ExprKind::Row(attributes))) => {
-                let all = listed(attributes, &mut |own| self.labeled(own, false, indent))?;
+                let all =
+                    listed(attributes, &mut |attribute| self.labeled(attribute, false, indent))?;
                 let content = self.all_as(&rest[1..], &of_type(&DataType::Any), indent)?;
                 name + when(!all.is_empty(), &format!(", XMLATTRIBUTES({all})"))
                     + &after(", ", &content)
@@ -184,13 +196,14 @@ impl QueryPrinter<'_, '_> {
             (FormKind::XmlSerialize, _) => {
                 format!("{word} {} AS {}", self.all_as(rest, xml, indent)?, self.type_name(result))
             }
+            // The remaining form is XMLROOT.
             (_, version) => {
                 let version = match version {
                     Some(ExprKind::Literal(ast::Literal::Null)) => "NO VALUE".to_owned(),
                     _ => self.value(&rest[0], indent)?.text,
                 };
-                let standalone = listed(&rest[1..], &mut |own| {
-                    let word = string_of(&self.term(own, indent)?).to_uppercase();
+                let standalone = listed(&rest[1..], &mut |option| {
+                    let word = string_of(&self.term(option, indent)?).to_uppercase();
                     Ok(format!(", STANDALONE {word}{}", when(word.is_empty(), "NO VALUE")))
                 })?;
                 format!("{}, VERSION {version}{standalone}", self.coerced(first, xml)?.text)

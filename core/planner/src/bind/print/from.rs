@@ -65,12 +65,12 @@ impl<'q> FromItem<'q> {
     /// Adds the written and the printed name of each item within it that FOR UPDATE locks.
     pub(super) fn lockable<'i>(&'i self, all: &mut Vec<(&'q Name, &'i String)>) {
         budget::step();
-        self.sides.iter().for_each(|own| own.lockable(all));
+        self.sides.iter().for_each(|side| side.lockable(all));
         let written = match self.source {
             TableRef::Table { name, alias, .. } if self.is_relation => {
-                Some(alias.as_ref().map_or(name.name(), |own| &own.name))
+                Some(alias.as_ref().map_or(name.name(), |alias| &alias.name))
             }
-            TableRef::Query { alias, .. } => alias.as_ref().map(|own| &own.name),
+            TableRef::Query { alias, .. } => alias.as_ref().map(|alias| &alias.name),
             _ => None,
         };
         all.extend(written.zip(self.name.as_ref()));
@@ -78,18 +78,19 @@ impl<'q> FromItem<'q> {
 
     /// Returns its columns among those of a scope.
     pub(super) fn part_of(&self, all: &Scope) -> Scope {
-        let (mut open, mut own) = (vec![self], BTreeSet::<usize>::new());
+        let mut open = vec![self];
+        let mut positions = BTreeSet::<usize>::new();
         while let Some(item) = open.pop() {
-            own.extend(&item.columns);
+            positions.extend(&item.columns);
             open.extend(&item.sides);
         }
-        let columns = all.columns.iter().filter(|it| own.contains(&it.index));
+        let columns = all.columns.iter().filter(|column| positions.contains(&column.index));
         Scope { columns: columns.cloned().collect(), locked: Vec::new() }
     }
 
     /// Puts AS before the alias in the text of a table.
     pub(super) fn with_as(&self, mut text: String) -> String {
-        if let Some((table, _)) = self.table.as_ref().filter(|own| own.0.len() < text.len()) {
+        if let Some((table, _)) = self.table.as_ref().filter(|table| table.0.len() < text.len()) {
             text.insert_str(table.len(), " AS");
         }
         text
@@ -106,7 +107,7 @@ fn table_of(source: &TableRef) -> Option<(bool, &ObjectName, Option<&TableAlias>
             Some((
                 only,
                 name,
-                alias.as_ref().filter(|own| own.name.position != name.name().position),
+                alias.as_ref().filter(|alias| alias.name.position != name.name().position),
             ))
         }
         _ => None,
@@ -114,7 +115,8 @@ fn table_of(source: &TableRef) -> Option<(bool, &ObjectName, Option<&TableAlias>
 }
 
 fn unique(name: &str, is_taken: &dyn Fn(&String) -> bool) -> String {
-    let (mut chosen, mut number) = (name.to_owned(), 0);
+    let mut chosen = name.to_owned();
+    let mut number = 0;
     while is_taken(&chosen) {
         budget::step();
         number += 1;
@@ -129,9 +131,9 @@ fn both(left: &Scope, right: &Scope) -> Scope {
 }
 
 fn is_listed(alias: Option<&TableAlias>, name: &str) -> bool {
-    let all = alias.map_or(&[][..], |own| &own.columns[..]);
+    let all = alias.map_or(&[][..], |alias| &alias.columns[..]);
     budget::search(all.len());
-    all.iter().any(|own| own.text == name)
+    all.iter().any(|column| column.text == name)
 }
 
 impl QueryPrinter<'_, '_> {
@@ -141,22 +143,25 @@ impl QueryPrinter<'_, '_> {
         target: Option<&'q TableRef>,
         from: &'q [TableRef],
     ) -> Result<Vec<FromItem<'q>>, SqlError> {
-        let (mut items, mut scope, first) = (Vec::new(), Scope::default(), self.columns.len());
+        let mut items = Vec::new();
+        let mut scope = Scope::default();
+        let first = self.columns.len();
         if let Some(target) = target {
             // No WITH query hides the table that a statement changes.
             let queries = std::mem::take(&mut self.binder.visible_ctes);
-            let (item, own) = self.add_item(target, &scope)?;
-            (self.binder.visible_ctes, scope) = (queries, both(&scope, &own));
+            let (item, target_scope) = self.add_item(target, &scope)?;
+            (self.binder.visible_ctes, scope) = (queries, both(&scope, &target_scope));
             items.push(item);
         }
         for source in from {
-            let (item, own) = self.add_item(source, &scope)?;
+            let (item, item_scope) = self.add_item(source, &scope)?;
             items.push(item);
-            scope = both(&scope, &own);
+            scope = both(&scope, &item_scope);
         }
         // A column without an item is printed by its name alone, so no other column may have that name.
-        let has_bare =
-            self.columns[first..].iter().any(|own| own.table.is_none() && own.same.is_none());
+        let has_bare = self.columns[first..]
+            .iter()
+            .any(|column| column.table.is_none() && column.same.is_none());
         let mut bare = has_bare.then(BTreeSet::new);
         items.iter_mut().for_each(|item| self.name_shared(item, &mut bare));
         let bare = bare.unwrap_or_default();
@@ -173,24 +178,26 @@ impl QueryPrinter<'_, '_> {
 
     /// Adds the columns of a table to the scope under another name, which must qualify them.
     pub(super) fn add_copy(&mut self, table: &Scope, alias: &str) {
-        for own in &table.columns {
-            let (table, name) = (Some(alias.to_owned()), self.columns[own.index].name.clone());
+        for column in &table.columns {
+            let table = Some(alias.to_owned());
+            let name = self.columns[column.index].name.clone();
             let index =
                 self.add_column(PrintedColumn { table: table.clone(), name, ..Default::default() });
             self.binder.level().scope.columns.push(ScopeColumn {
                 table,
                 index,
                 merged: true,
-                ..own.clone()
+                ..column.clone()
             });
         }
     }
 
     /// Begins a level whose columns keep their names.
     pub(super) fn enter_scope(&mut self, mut scope: Scope) {
-        for own in &mut scope.columns {
-            let (table, name) = (own.table.clone(), own.name.clone());
-            own.index = self.add_column(PrintedColumn { table, name, ..Default::default() });
+        for column in &mut scope.columns {
+            let table = column.table.clone();
+            let name = column.name.clone();
+            column.index = self.add_column(PrintedColumn { table, name, ..Default::default() });
         }
         self.binder.levels.push(Level { scope, ..Level::new() });
     }
@@ -225,8 +232,10 @@ impl QueryPrinter<'_, '_> {
             is_relation,
             is_lateral,
         };
+
+        // Find the alias, and the name that applies without one. A relation also has present column names.
         let mut present = Scope::default();
-        let (alias, own) = match source {
+        let (alias, default_name) = match source {
             TableRef::Join(join) => return self.add_join(item, join),
             _ if let Some((_, name, alias)) = table_of(source) => {
                 let relation = self.relation(name)?;
@@ -234,37 +243,44 @@ impl QueryPrinter<'_, '_> {
                 let text;
                 (text, present) =
                     relation.unwrap_or_else(|| (quote_ident(&name.name().text), present));
-                let own = crate::bind::deparse::split_name(&text).pop().unwrap_or_default();
-                item.table = Some((text, own.clone()));
-                (alias, own)
+                let table_name = crate::bind::deparse::split_name(&text).pop().unwrap_or_default();
+                item.table = Some((text, table_name.clone()));
+                (alias, table_name)
             }
             TableRef::Query { alias, .. } => (alias.as_ref(), String::new()),
             TableRef::Function(FunctionTable { alias, calls, .. }) if !calls.is_empty() => {
                 (alias.as_ref(), calls[0].name.name().text.clone())
             }
-            TableRef::Document(own) => (Some(&own.alias), String::new()),
+            TableRef::Document(document) => (Some(&document.alias), String::new()),
             _ => return Err(unprintable()),
         };
+
+        // Bind the item to get its columns. It is lateral if it reads the items to its left.
         item.is_lateral = !self.binder.bind_from_item(source, &|_| None, left)?.1.is_empty();
         let mut scope = std::mem::take(&mut self.binder.level().scope);
-        scope.columns.retain(|own| own.table.is_some() && own.index != ScopeColumn::NOWHERE);
-        item.name = Some(self.add_name(alias.map_or(&own, |alias| &alias.name.text)));
-        for (at, own) in scope.columns.iter_mut().enumerate() {
-            let now = present.columns.get(at).map(|own| own.name.clone());
-            let (name, present) = if is_listed(alias, &own.name) {
-                (own.name.clone(), now.unwrap_or_default())
+        scope
+            .columns
+            .retain(|column| column.table.is_some() && column.index != ScopeColumn::NOWHERE);
+
+        // Register the item and its columns. A name from the alias list takes precedence over the present one.
+        item.name = Some(self.add_name(alias.map_or(&default_name, |alias| &alias.name.text)));
+        for (at, column) in scope.columns.iter_mut().enumerate() {
+            let now = present.columns.get(at).map(|present_column| present_column.name.clone());
+            let (name, present) = if is_listed(alias, &column.name) {
+                (column.name.clone(), now.unwrap_or_default())
             } else {
-                let name = now.unwrap_or_else(|| own.name.clone());
+                let name = now.unwrap_or_else(|| column.name.clone());
                 (name.clone(), name)
             };
-            own.index = self.add_column(PrintedColumn {
+            column.index = self.add_column(PrintedColumn {
                 table: item.name.clone(),
                 name,
                 present,
                 ..Default::default()
             });
             // The list of a function lacks the fields that are newer than the view.
-            item.columns.extend((own.row_oid == 0 || !own.name.is_empty()).then_some(own.index));
+            item.columns
+                .extend((column.row_oid == 0 || !column.name.is_empty()).then_some(column.index));
         }
         Ok((item, scope))
     }
@@ -279,20 +295,22 @@ impl QueryPrinter<'_, '_> {
                 .get(&(name.position(), String::new()))
                 .copied()
         };
-        let Some(oid) = self.binder.view_table(name).map(|own| own.1.oid).or_else(in_body) else {
+        let Some(oid) =
+            self.binder.view_table(name).map(|view_table| view_table.1.oid).or_else(in_body)
+        else {
             return Ok(None);
         };
         let relation = self.binder.names.relation_by_oid(oid).ok_or_else(unprintable)?;
         let mut text = Datum::Oid(oid).to_text(&DataType::Regclass, &self.spelling.options)?;
         // A WITH query hides a relation that has got its name.
         budget::steps(self.binder.visible_ctes.len());
-        if self.binder.visible_ctes.iter().any(|own| quote_ident(&own.name) == text) {
+        if self.binder.visible_ctes.iter().any(|cte| quote_ident(&cte.name) == text) {
             let schema = self
                 .spelling
                 .scope
                 .catalog
                 .relation_by_oid(oid)
-                .map_or("pg_catalog", |own| own.schema());
+                .map_or("pg_catalog", |relation| relation.schema());
             text = format!("{}.{text}", shown_schema(schema));
         }
         Ok(Some((text, relation_scope(&relation, "", false))))
@@ -303,6 +321,7 @@ impl QueryPrinter<'_, '_> {
         mut item: FromItem<'q>,
         join: &'q Join,
     ) -> Result<(FromItem<'q>, Scope), SqlError> {
+        // Add both sides, and merge the columns of USING or NATURAL.
         let (first, left) = self.add_item(&join.left, &item.visible)?;
         let (second, right) = self.add_item(&join.right, &both(&item.visible, &left))?;
         let shared: Vec<Name> = match &join.constraint {
@@ -312,35 +331,41 @@ impl QueryPrinter<'_, '_> {
         };
         let mut scope =
             self.binder.merge(&shared, &left, &right, join_type(join.kind), GROUPING_BASE)?.scope;
+
+        // Register each merged column with its two sources. The merged columns come before the others.
         let mut rest = [&first.columns[..], &second.columns[..]].concat();
-        for (name, own) in shared.iter().zip(&mut scope.columns) {
+        for (name, column) in shared.iter().zip(&mut scope.columns) {
             let sources = vec![
                 find_shared(&left, name, "left")?.index,
                 find_shared(&right, name, "right")?.index,
             ];
             rest.retain(|at| !sources.contains(at));
-            let is_same = own.cast_from.take().is_none() && own.index < GROUPING_BASE;
-            let (name, same) = (name.text.clone(), is_same.then_some(own.index));
-            own.index =
+            let is_same = column.cast_from.take().is_none() && column.index < GROUPING_BASE;
+            let name = name.text.clone();
+            let same = is_same.then_some(column.index);
+            column.index =
                 self.add_column(PrintedColumn { name, same, sources, ..Default::default() });
-            item.shared.push(own.index);
+            item.shared.push(column.index);
         }
         item.columns = [&item.shared[..], &rest[..]].concat();
         (item.visible, item.sides) = (both(&left, &right), vec![first, second]);
         name_join(join, &mut scope)?;
+
+        // A join with an alias gets new columns under that name.
         let Some(alias) = &join.alias else { return Ok((item, scope)) };
         (item.name, item.inner) = (Some(self.add_name(&alias.name.text)), item.columns.clone());
         for at in &mut item.columns {
             budget::search(scope.columns.len());
-            let former = scope.columns.iter_mut().find(|own| own.index == *at);
+            let former = scope.columns.iter_mut().find(|column| column.index == *at);
             let name = former
                 .as_ref()
-                .map(|own| own.name.clone())
+                .map(|column| column.name.clone())
                 .filter(|name| is_listed(Some(alias), name));
-            let (table, name, is_later) =
-                (item.name.clone(), name.unwrap_or_default(), former.is_none());
+            let table = item.name.clone();
+            let name = name.unwrap_or_default();
+            let is_later = former.is_none();
             *at = self.add_column(PrintedColumn { table, name, is_later, ..Default::default() });
-            former.into_iter().for_each(|own| own.index = *at);
+            former.into_iter().for_each(|column| column.index = *at);
         }
         Ok((item, scope))
     }
@@ -350,11 +375,11 @@ impl QueryPrinter<'_, '_> {
         budget::steps(1 + item.reserved.len());
         let mut reserved = item.reserved.clone();
         for at in &item.shared {
-            let own = &self.columns[*at];
-            let name = unique(&own.name, &|name| {
-                !own.is_fixed && bare.as_ref().unwrap_or(&reserved).contains(name)
+            let column = &self.columns[*at];
+            let name = unique(&column.name, &|name| {
+                !column.is_fixed && bare.as_ref().unwrap_or(&reserved).contains(name)
             });
-            for at in own.sources.clone().into_iter().chain([*at]) {
+            for at in column.sources.clone().into_iter().chain([*at]) {
                 (self.columns[at].name, self.columns[at].is_fixed) = (name.clone(), true);
             }
             bare.iter_mut().chain([&mut reserved]).for_each(|all| all.extend([name.clone()]));
@@ -376,16 +401,16 @@ impl QueryPrinter<'_, '_> {
         open.sort_by_key(|at| self.columns[*at].is_later);
         let mut taken = item.reserved.clone();
         for at in open {
-            let own = &mut self.columns[at];
-            let wanted = if own.name.is_empty() { &own.present } else { &own.name };
-            own.name = unique(wanted, &|name| taken.contains(name) || bare.contains(name));
-            taken.insert(own.name.clone());
+            let column = &mut self.columns[at];
+            let wanted = if column.name.is_empty() { &column.present } else { &column.name };
+            column.name = unique(wanted, &|name| taken.contains(name) || bare.contains(name));
+            taken.insert(column.name.clone());
         }
     }
 
     /// Prints the items of the clause. It changes the scope.
     pub(super) fn list_items(&mut self, items: &[FromItem<'_>], indent: usize) -> Printed {
-        let all = items.iter().map(|own| self.item(own, indent));
+        let all = items.iter().map(|from_item| self.item(from_item, indent));
         Ok(all.collect::<Result<Vec<_>, _>>()?.join(&format!(",{}", line(indent, "    "))))
     }
 
@@ -395,22 +420,30 @@ impl QueryPrinter<'_, '_> {
 
     pub(super) fn item(&mut self, item: &FromItem<'_>, indent: usize) -> Printed {
         budget::step();
+
+        // A list of column aliases is printed for a function, or if a column differs from its present name.
         let is_renamed = |at: &usize| self.columns[*at].name != self.columns[*at].present;
         let has_list =
             item.columns.iter().any(is_renamed) || matches!(item.source, TableRef::Function(_));
         let mut list = if has_list { self.column_list(&item.columns)? } else { String::new() };
+
+        // Only a lateral item can read the items to its left.
         let is_lateral = match item.source {
             TableRef::Query { lateral, .. } => *lateral,
-            TableRef::Function(own) => own.lateral || item.is_lateral,
-            TableRef::Document(own) => own.lateral || item.is_lateral,
+            TableRef::Function(function) => function.lateral || item.is_lateral,
+            TableRef::Document(document) => document.lateral || item.is_lateral,
             _ => false,
         };
         self.binder.level().scope =
             if is_lateral { item.visible.clone() } else { Scope::default() };
-        let (mut alias, mut sample, inner) = (item.name.as_ref(), String::new(), indent + STEP);
+
+        // Print the source. An alias that only repeats the default name of a table or document is omitted.
+        let mut alias = item.name.as_ref();
+        let mut sample = String::new();
+        let inner = indent + STEP;
         let text = match (item.source, table_of(item.source).zip(item.table.as_ref())) {
             (source, Some(((only, _, given), (text, name)))) => {
-                alias = alias.filter(|own| has_list || given.is_some() || *own != name);
+                alias = alias.filter(|alias| has_list || given.is_some() || *alias != name);
                 if let TableRef::Query { query, .. } = source {
                     sample = self.sample(query, inner)?;
                 }
@@ -420,16 +453,16 @@ impl QueryPrinter<'_, '_> {
                 let form = ResultForm { has_names: true, ..ResultForm::default() };
                 format!("({})", self.query(query, form, inner)?)
             }
-            (TableRef::Function(own), _) => {
-                if has_outer_definitions(own) {
-                    list = self.definitions(&own.types[0])?;
+            (TableRef::Function(function), _) => {
+                if has_outer_definitions(function) {
+                    list = self.definitions(&function.types[0])?;
                 }
-                self.functions(own, inner)?
+                self.functions(function, inner)?
             }
-            (TableRef::Document(own), _) => {
+            (TableRef::Document(document), _) => {
                 alias = alias
                     .filter(|name| has_list || !matches!(name.as_str(), "xmltable" | "json_table"));
-                self.document(own, inner)?
+                self.document(document, inner)?
             }
             (TableRef::Join(join), _) => self.join(item, join, indent)?,
             _ => return Err(unprintable()),
@@ -440,10 +473,10 @@ impl QueryPrinter<'_, '_> {
 
     fn sample(&mut self, query: &Query, indent: usize) -> Printed {
         let percent = self.hidden_cast(&query.sample[0], &of_type(&DataType::Float4), indent)?;
-        let seed = listed(&query.sample[1..], &mut |own| {
+        let seed = listed(&query.sample[1..], &mut |seed| {
             Ok(format!(
                 " REPEATABLE ({})",
-                self.hidden_cast(own, &of_type(&DataType::Float8), indent)?
+                self.hidden_cast(seed, &of_type(&DataType::Float8), indent)?
             ))
         })?;
         let method = if query.is_bernoulli { "bernoulli" } else { "system" };

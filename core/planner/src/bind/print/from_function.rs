@@ -17,19 +17,20 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
 
 /// Whether the column definition list of an item follows its alias. Otherwise it is within ROWS FROM.
-pub(super) fn has_outer_definitions(own: &FunctionTable) -> bool {
-    own.calls.len() == 1 && !own.ordinality && !own.types.is_empty()
+pub(super) fn has_outer_definitions(table: &FunctionTable) -> bool {
+    table.calls.len() == 1 && !table.ordinality && !table.types.is_empty()
 }
 
 impl QueryPrinter<'_, '_> {
-    pub(super) fn functions(&mut self, own: &FunctionTable, indent: usize) -> Printed {
+    pub(super) fn functions(&mut self, table: &FunctionTable, indent: usize) -> Printed {
         let is_unnest = |call: &FunctionCall| {
             call.name.name().text == "unnest" && self.binder.resolved_routine(&call.name).is_none()
         };
-        let are_arrays = own.types.is_empty() && own.calls.iter().all(is_unnest);
-        let (mut calls, mut arrays) = (Vec::new(), Vec::new());
-        for (at, call) in own.calls.iter().enumerate() {
-            if 1 < arrays_apart(call).len() || are_arrays && 1 < own.calls.len() {
+        let are_arrays = table.types.is_empty() && table.calls.iter().all(is_unnest);
+        let mut calls = Vec::new();
+        let mut arrays = Vec::new();
+        for (at, call) in table.calls.iter().enumerate() {
+            if 1 < arrays_apart(call).len() || are_arrays && 1 < table.calls.len() {
                 for arg in &call.args {
                     let array = self.term(arg, indent)?.text;
                     calls.push(format!("unnest({array})"));
@@ -39,19 +40,21 @@ impl QueryPrinter<'_, '_> {
             }
             let value = self.binder.call(call, call.name.position())?;
             let mut text = self.call(call, &value, indent)?.text;
-            if let Some(list) =
-                own.types.get(at).filter(|it| !it.is_empty() && !has_outer_definitions(own))
+            if let Some(list) = table
+                .types
+                .get(at)
+                .filter(|definitions| !definitions.is_empty() && !has_outer_definitions(table))
             {
                 text += &format!(" AS ({})", self.definitions(list)?);
             }
             calls.push(text);
         }
         let text = match calls.len() {
-            1 if own.types.is_empty() || !own.ordinality => calls.concat(),
+            1 if table.types.is_empty() || !table.ordinality => calls.concat(),
             _ if are_arrays => format!("UNNEST({})", arrays.join(", ")),
             _ => format!("ROWS FROM({})", calls.join(", ")),
         };
-        Ok(text + when(own.ordinality, " WITH ORDINALITY"))
+        Ok(text + when(table.ordinality, " WITH ORDINALITY"))
     }
 
     /// Prints the content of a column definition list.
@@ -70,22 +73,23 @@ impl QueryPrinter<'_, '_> {
         if !table.is_xml {
             return self.json_table(table, indent);
         }
-        let spaces = listed(&table.passing, &mut |own| self.labeled(own, true, indent))?;
+        let spaces =
+            listed(&table.passing, &mut |namespace| self.labeled(namespace, true, indent))?;
         let xml = of_type(&DataType::compound(oid::XML));
         Ok(format!(
             "XMLTABLE({}({}) PASSING ({}) COLUMNS {})",
             when(!spaces.is_empty(), &format!("XMLNAMESPACES ({spaces}), ")),
             self.value(&table.paths[0].0, indent)?.text,
             self.all_as(std::slice::from_ref(&table.document), &xml, indent)?,
-            listed(&table.columns, &mut |own| self.document_column(own, true, indent))?
+            listed(&table.columns, &mut |column| self.document_column(column, true, indent))?
         ))
     }
 
     fn json_table(&mut self, table: &DocumentTable, indent: usize) -> Printed {
         let inner = indent + 4;
         let document = self.value_as(&table.document, &DataType::Jsonb, inner)?.text;
-        let passing = listed(&table.passing, &mut |own| {
-            Ok(line(inner + 4, &self.labeled(own, true, inner)?))
+        let passing = listed(&table.passing, &mut |variable| {
+            Ok(line(inner + 4, &self.labeled(variable, true, inner)?))
         })?;
         Ok(format!(
             "JSON_TABLE({}, {}{}{}",
@@ -105,15 +109,17 @@ impl QueryPrinter<'_, '_> {
         indent: usize,
     ) -> Printed {
         budget::steps(table.paths.len() + table.columns.len());
-        let (inner, mut items) = (indent + 4, Vec::new());
-        for own in table.columns.iter().filter(|own| own.level == level) {
-            items.push(line(inner, &self.document_column(own, false, inner)?));
+        let inner = indent + 4;
+        let mut items = Vec::new();
+        for column in table.columns.iter().filter(|column| column.level == level) {
+            items.push(line(inner, &self.document_column(column, false, inner)?));
         }
         for at in (level + 1..table.paths.len()).filter(|at| table.paths[*at].1 == level) {
             items.push(line(inner, "NESTED PATH ") + &self.json_level(table, at, "", inner)?);
         }
-        let number = table.path_names[..level].iter().filter(|own| own.is_none()).count();
-        let name = table.path_names[level].as_ref().map(|own| quote_ident(&own.text));
+        let number =
+            table.path_names[..level].iter().filter(|path_name| path_name.is_none()).count();
+        let name = table.path_names[level].as_ref().map(|path_name| quote_ident(&path_name.text));
         Ok(format!(
             "{} AS {}{passing}{}{}{}",
             self.json_path(&table.paths[level].0, indent)?,
@@ -124,8 +130,9 @@ impl QueryPrinter<'_, '_> {
         ))
     }
 
-    fn document_column(&mut self, own: &DocumentColumn, is_xml: bool, indent: usize) -> Printed {
-        let (name, clauses) = (quote_ident(&own.name.text), &own.clauses);
+    fn document_column(&mut self, column: &DocumentColumn, is_xml: bool, indent: usize) -> Printed {
+        let name = quote_ident(&column.name.text);
+        let clauses = &column.clauses;
         let Some(ty) = &clauses.returning else { return Ok(name + " FOR ORDINALITY") };
         let ty = self.named_type(ty)?;
         let mut out = format!("{name} {}", self.type_name(&ty));
@@ -136,19 +143,21 @@ impl QueryPrinter<'_, '_> {
                     self.all_as(std::slice::from_ref(value), &ty, indent)?
                 );
             }
-            if let Some(path) = &own.path {
+            if let Some(path) = &column.path {
                 out += &format!(" PATH ({})", self.value(path, indent)?.text);
             }
-            return Ok(out + when(own.is_required, " NOT NULL"));
+            return Ok(out + when(column.is_required, " NOT NULL"));
         }
-        let kind = crate::bind::form_table::column_form(own, &ty.ty);
-        let path = match &own.path {
+        let kind = crate::bind::form_table::column_form(column, &ty.ty);
+        let path = match &column.path {
             Some(path) => self.json_path(path, indent)?,
-            None => crate::bind::deparse::quoted(&crate::bind::form_table::implied_path(&own.name)),
+            None => {
+                crate::bind::deparse::quoted(&crate::bind::form_table::implied_path(&column.name))
+            }
         };
         let format = clauses.format.or((kind == FormKind::JsonQuery).then_some(false));
         out += when(ty.ty.is_string() || ty.ty == DataType::Bytea, &format_clause(format));
-        out.extend([when(own.is_test, " EXISTS"), " PATH ", &path]);
+        out.extend([when(column.is_test, " EXISTS"), " PATH ", &path]);
         Ok(out + &self.path_clauses(kind, clauses, &ty, indent)?)
     }
 }

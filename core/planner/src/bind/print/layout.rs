@@ -27,12 +27,13 @@ pub(super) fn line(indent: usize, text: &str) -> String {
 
 /// Returns a complete text with its line breaks. No line ends with a space.
 pub(super) fn in_lines(text: &str) -> String {
-    Vec::from_iter(text.split(BREAK).map(|own| own.trim_end_matches(' '))).join("\n")
+    Vec::from_iter(text.split(BREAK).map(|line| line.trim_end_matches(' '))).join("\n")
 }
 
 /// Removes the line breaks and the indentation of a printed expression.
 pub(super) fn in_one_line(text: &str) -> String {
-    let (mut out, mut quote) = (String::new(), None);
+    let mut out = String::new();
+    let mut quote = None;
     for c in in_lines(text).trim_start().chars() {
         match (quote, c) {
             (None, ' ' | '\n') => {
@@ -41,7 +42,7 @@ pub(super) fn in_one_line(text: &str) -> String {
             }
             (None, ')') => out.truncate(out.trim_end().len()),
             (None, '\'' | '"') => quote = Some(c),
-            _ => quote = quote.filter(|own| *own != c),
+            _ => quote = quote.filter(|open_quote| *open_quote != c),
         }
         out.push(c);
     }

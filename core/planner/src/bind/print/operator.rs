@@ -44,20 +44,27 @@ impl QueryPrinter<'_, '_> {
         position: u32,
     ) -> Result<UsedOperator, SqlError> {
         budget::steps(OVERLOAD_STEPS);
-        if let Some(own) = self.binder.recorded_operator(op, given, position) {
-            let name = match self.spelling.finds_operator(&own) {
-                true => own.name.clone(),
-                false => format!("OPERATOR({}.{})", quote_ident(&own.schema), own.name),
+
+        // A user-defined operator has its schema unless the bare name finds it.
+        if let Some(operator) = self.binder.recorded_operator(op, given, position) {
+            let name = match self.spelling.finds_operator(&operator) {
+                true => operator.name.clone(),
+                false => format!("OPERATOR({}.{})", quote_ident(&operator.schema), operator.name),
             };
-            let declared = own.inputs().map(|own| (own.ty.clone(), own.domain)).collect();
+            let declared = operator
+                .inputs()
+                .map(|parameter| (parameter.ty.clone(), parameter.domain))
+                .collect();
             return Ok(UsedOperator {
                 name,
                 operands: self.actual(declared, given),
                 is_of_user: true,
             });
         }
+
+        // Find the operand types of the built-in operator, and the OID that identifies its extension, if any.
         let op = self.binder.without_extension_schema(op);
-        let types = Vec::from_iter(given.iter().map(|own| own.ty.clone()));
+        let types = Vec::from_iter(given.iter().map(|operand| operand.ty.clone()));
         let (member, operands) = match (given, choose_operator(op, &types, |_| true)) {
             ([left, right], _)
                 if comparison(op).is_some() && !types.iter().any(DataType::is_geometric) =>
@@ -69,7 +76,10 @@ impl QueryPrinter<'_, '_> {
                 let both = Self::matched(op, &types);
                 (both[0].oid(), both.iter().map(of_type).collect())
             }
-            (_, Choice::One(own)) => (own.function.oid, self.parameters(&own, given)),
+            (_, Choice::One(candidate)) => {
+                (candidate.function.oid, self.parameters(&candidate, given))
+            }
+            // No single overload fits. Retry after the implicit casts that users have defined.
             _ => {
                 let cast = self.binder.cast_operands(op, &types).ok_or_else(unprintable)?;
                 let cast = Vec::from_iter(cast.iter().map(of_type));
@@ -89,23 +99,27 @@ impl QueryPrinter<'_, '_> {
         given: [&Typed; 2],
         position: u32,
     ) -> Result<Vec<Typed>, SqlError> {
-        let [left, right] = given.map(|own| Typed { position: own.position, ..of_type(&own.ty) });
+        let [left, right] =
+            given.map(|operand| Typed { position: operand.position, ..of_type(&operand.ty) });
         let types = [left.ty.clone(), right.ty.clone()];
         let is_member = |ty: &DataType| extension_of(ty.oid()).is_some();
         if !types.iter().any(is_member)
-            && let Some(own) = reserved_operands(op, &types)
+            && let Some(operand_types) = reserved_operands(op, &types)
         {
-            return Ok(own.iter().map(of_type).collect());
+            return Ok(operand_types.iter().map(of_type).collect());
         }
-        let is_row = |own: &&Typed| matches!(own.ty, DataType::Row(_));
+        let is_row = |operand: &&Typed| matches!(operand.ty, DataType::Row(_));
         let (left, right) =
             match given.iter().any(is_row) && comparison_type(&left.ty, &right.ty).is_none() {
                 true => (left, right),
                 false => self.binder.comparable(op, left, right, position)?,
             };
-        let is_kept = |cast: &Typed, own: &Typed| cast.ty.oid() == own.ty.oid();
+        let is_kept = |cast: &Typed, operand: &Typed| cast.ty.oid() == operand.ty.oid();
         let chosen = |cast: Typed| {
-            given.into_iter().find(|own| is_kept(&cast, own)).map_or(cast, |own| self.base_of(own))
+            given
+                .into_iter()
+                .find(|operand| is_kept(&cast, operand))
+                .map_or(cast, |operand| self.base_of(operand))
         };
         Ok(vec![chosen(left), chosen(right)])
     }
@@ -113,11 +127,11 @@ impl QueryPrinter<'_, '_> {
     /// Returns the types of the operands of a pattern operator.
     fn matched(op: &str, types: &[DataType]) -> [DataType; 2] {
         match &types[0] {
-            own if own.oid() == oid::CITEXT && !names_catalog(op) => {
-                let is_same = types[1] == *own || types[1] == DataType::Unknown;
-                [own.clone(), if is_same { own.clone() } else { DataType::Text }]
+            left_type if left_type.oid() == oid::CITEXT && !names_catalog(op) => {
+                let is_same = types[1] == *left_type || types[1] == DataType::Unknown;
+                [left_type.clone(), if is_same { left_type.clone() } else { DataType::Text }]
             }
-            own @ (DataType::Char(_) | DataType::Name) => [own.clone(), DataType::Text],
+            left_type @ (DataType::Char(_) | DataType::Name) => [left_type.clone(), DataType::Text],
             _ => [DataType::Text, DataType::Text],
         }
     }
@@ -167,18 +181,21 @@ impl QueryPrinter<'_, '_> {
             let used = self.operator(op, &[&both[0].value, &both[1].value], position)?;
             return self.infix(&used, both);
         };
-        let (mut tests, mut sides, mut name) = (Vec::new(), [Vec::new(), Vec::new()], None);
+        let mut tests = Vec::new();
+        let mut sides = [Vec::new(), Vec::new()];
+        let mut name = None;
         for (left, right) in left.iter().zip(right) {
             let used = self.operator(op, &[&left.value, &right.value], position)?;
             let pair = self.operands(&used, [left.clone(), right.clone()])?;
             tests.push(self.infix(&used, pair.clone())?);
-            sides.iter_mut().zip(pair).for_each(|(all, own)| all.push(own));
+            sides.iter_mut().zip(pair).for_each(|(all, field)| all.push(field));
             name.get_or_insert(used.name);
         }
         if matches!(without_catalog(op), "=" | "<>") || tests.len() == 1 {
             return Ok(self.connective(without_catalog(op) == "=", tests));
         }
-        let ([left, right], name) = (sides.map(|own| self.row(&own)), name.unwrap_or_default());
+        let [left, right] = sides.map(|fields| self.row(&fields));
+        let name = name.unwrap_or_default();
         Ok(PrintedTerm::condition(format!("({left} {name} {right})"), TermShape::Open))
     }
 
@@ -198,8 +215,11 @@ impl QueryPrinter<'_, '_> {
             "*" | "/" | "%" => Some(2),
             _ => None, // parentheses make the order visible
         };
-        let [left, right] = [(left, 0), (right, 1)].map(|(own, more)| {
-            self.operand(&own, level.map_or(Around::Other, |it| Around::Arithmetic(it + more)))
+        let [left, right] = [(left, 0), (right, 1)].map(|(term, more)| {
+            self.operand(
+                &term,
+                level.map_or(Around::Other, |precedence| Around::Arithmetic(precedence + more)),
+            )
         });
         let text = self.grouped(format!("{left} {} {right}", used.name));
         Ok(PrintedTerm::condition(text, TermShape::Operator(level)))

@@ -17,22 +17,25 @@ fn quantifier(all: bool) -> &'static str {
 
 impl QueryPrinter<'_, '_> {
     pub(super) fn predicate(&mut self, node: &ast::Expr, indent: usize) -> TermResult {
-        let (position, truth) = (node.position, &DataType::Bool);
+        let position = node.position;
+        let truth = &DataType::Bool;
         Ok(match &node.kind {
             ExprKind::And(items) | ExprKind::Or(items) => {
-                let parts = items.iter().map(|own| self.value_as(own, truth, indent));
+                let parts = items.iter().map(|part| self.value_as(part, truth, indent));
                 let parts = parts.collect::<Result<_, _>>()?;
                 self.connective(matches!(node.kind, ExprKind::And(_)), parts)
             }
             ExprKind::Not(operand) => {
-                self.value_as(operand, truth, indent).map(|own| self.signed(own, true))?
+                self.value_as(operand, truth, indent).map(|term| self.signed(term, true))?
             }
             ExprKind::IsNull { operand, negated } => {
-                self.term(operand, indent).map(|own| self.test(&own, *negated, "NULL"))?
+                self.term(operand, indent).map(|term| self.test(&term, *negated, "NULL"))?
             }
             ExprKind::IsBool { operand, value, negated } => {
-                let word = value.map_or("UNKNOWN", |own| if own { "TRUE" } else { "FALSE" });
-                self.value_as(operand, truth, indent).map(|own| self.test(&own, *negated, word))?
+                let word =
+                    value.map_or("UNKNOWN", |is_true| if is_true { "TRUE" } else { "FALSE" });
+                self.value_as(operand, truth, indent)
+                    .map(|term| self.test(&term, *negated, word))?
             }
             ExprKind::IsDistinct { left, right, negated } => {
                 let both = [self.term(left, indent)?, self.term(right, indent)?];
@@ -48,7 +51,7 @@ impl QueryPrinter<'_, '_> {
                 self.signed(test, *negated)
             }
             ExprKind::Between { operand, low, high, negated, is_symmetric } => {
-                let [value, low, high] = [operand, low, high].map(|own| self.term(own, indent));
+                let [value, low, high] = [operand, low, high].map(|expr| self.term(expr, indent));
                 self.between([value?, low?, high?], *negated, *is_symmetric, position)?
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
@@ -78,7 +81,7 @@ impl QueryPrinter<'_, '_> {
 
     fn is_distinct(&mut self, both: [PrintedTerm; 2], negated: bool, position: u32) -> TermResult {
         let is_null =
-            |own: &PrintedTerm| own.value.expr == Expr::Const(Datum::Null, DataType::Unknown);
+            |term: &PrintedTerm| term.value.expr == Expr::Const(Datum::Null, DataType::Unknown);
         if let Some(at) = both.iter().rposition(is_null) {
             return Ok(match &both[1 - at] {
                 row if matches!(row.value.ty, DataType::Row(_)) => {
@@ -104,7 +107,7 @@ impl QueryPrinter<'_, '_> {
         if !(used.is_of_user && used.has_schema()) {
             return self.infix(&UsedOperator { name: "IS DISTINCT FROM".into(), ..used }, both);
         }
-        let [one, other] = both.each_ref().map(|own| self.test(own, false, "NULL").text);
+        let [one, other] = both.each_ref().map(|term| self.test(term, false, "NULL").text);
         let equal = self.infix(&used, both)?.text;
         let text = format!("CASE WHEN {one} THEN {other} WHEN {other} THEN false ELSE {equal} END");
         Ok(self.signed(PrintedTerm::condition(text, TermShape::Closed), true))
@@ -123,7 +126,8 @@ impl QueryPrinter<'_, '_> {
         is_symmetric: bool,
         position: u32,
     ) -> TermResult {
-        let (symbols, mut all) = (if negated { ["<", ">"] } else { [">=", "<="] }, Vec::new());
+        let symbols = if negated { ["<", ">"] } else { [">=", "<="] };
+        let mut all = Vec::new();
         for [low, high] in
             [[&low, &high], [&high, &low]].into_iter().take(1 + usize::from(is_symmetric))
         {
@@ -148,9 +152,10 @@ impl QueryPrinter<'_, '_> {
             (_, Some(_)) => "like_escape",
             (_, None) => return self.term(pattern, indent),
         };
-        let (text, mut args) = (of_type(&DataType::Text), Vec::new());
-        for own in [pattern].into_iter().chain(escape) {
-            args.push(self.all_as(std::slice::from_ref(own), &text, indent)?);
+        let text = of_type(&DataType::Text);
+        let mut args = Vec::new();
+        for expr in [pattern].into_iter().chain(escape) {
+            args.push(self.all_as(std::slice::from_ref(expr), &text, indent)?);
         }
         Ok(PrintedTerm::new(format!("{name}({})", args.join(", ")), TermShape::Call, text))
     }
@@ -164,9 +169,11 @@ impl QueryPrinter<'_, '_> {
         position: u32,
         indent: usize,
     ) -> TermResult {
-        let (op, operand) = (if negated { "<>" } else { "=" }, self.term(operand, indent)?);
-        let (mut items, mut fixed, mut tests) =
-            (Vec::new(), vec![operand.value.clone()], Vec::new());
+        let op = if negated { "<>" } else { "=" };
+        let operand = self.term(operand, indent)?;
+        let mut items = Vec::new();
+        let mut fixed = vec![operand.value.clone()];
+        let mut tests = Vec::new();
         for item in list {
             let is_fixed = item.column_references().is_empty()
                 || self.binder.expr(item)?.expr.columns().is_empty();
@@ -174,14 +181,15 @@ impl QueryPrinter<'_, '_> {
             fixed.extend(is_fixed.then(|| term.value.clone()));
             items.push((term, is_fixed));
         }
-        if let Ok(ty) = common(fixed.iter().map(|own| &own.ty))
+        if let Ok(ty) = common(fixed.iter().map(|value| &value.ty))
             && 2 < fixed.len()
             && !matches!(ty, DataType::Array(_))
             && !ty.is_pseudo()
-            && items.iter().all(|own| !matches!(own.0.kind, TermShape::Row(_)))
+            && items.iter().all(|entry| !matches!(entry.0.kind, TermShape::Row(_)))
         {
             let element = unlimited(&of_type(&ty).ruled(common_rules(&fixed)));
-            let all = items.extract_if(.., |own| own.1).map(|own| self.coerced(own.0, &element));
+            let all =
+                items.extract_if(.., |entry| entry.1).map(|entry| self.coerced(entry.0, &element));
             let text = format!("ARRAY[{}]", joined(&all.collect::<Result<Vec<_>, _>>()?));
             let array = PrintedTerm::new(text, TermShape::Closed, self.array_of(&element));
             tests.push(self.with_array(op, negated, [operand.clone(), array], position)?);
@@ -229,19 +237,20 @@ impl QueryPrinter<'_, '_> {
     ) -> TermResult {
         let columns = self.binder.nested_query(query)?.0.fields;
         let fields = match &left.kind {
-            TermShape::Row(own) if own.len() == columns.len() => own.clone(),
+            TermShape::Row(row_fields) if row_fields.len() == columns.len() => row_fields.clone(),
             _ => vec![left],
         };
-        let (mut all, mut name) = (Vec::new(), None);
-        for (own, column) in fields.into_iter().zip(&columns) {
+        let mut all = Vec::new();
+        let mut name = None;
+        for (field, column) in fields.into_iter().zip(&columns) {
             let used = self.operator(
                 op,
-                &[&own.value, &of_type(&column.ty).ruled(column.rules)],
+                &[&field.value, &of_type(&column.ty).ruled(column.rules)],
                 position,
             )?;
-            let own = self.coerced(own, &used.operands[0])?;
-            let is_loose = matches!(own.kind, TermShape::And | TermShape::Or | TermShape::Not);
-            all.push(enclosed(own.text, self.pretty && is_loose));
+            let field = self.coerced(field, &used.operands[0])?;
+            let is_loose = matches!(field.kind, TermShape::And | TermShape::Or | TermShape::Not);
+            all.push(enclosed(field.text, self.pretty && is_loose));
             name.get_or_insert(used.name);
         }
         let words = name.unwrap_or_default() + word;

@@ -92,12 +92,13 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         indent: usize,
     ) -> Printed {
         budget::step();
-        let (ctes, tables) = (self.binder.visible_ctes.len(), self.tables.len());
+        let ctes = self.binder.visible_ctes.len();
+        let tables = self.tables.len();
         self.binder.levels.push(Level::new());
         self.binder.with(query)?;
         // The tables of the body get their names before those in WITH.
-        let from = if let SetBody::Select(own) = body {
-            self.name_items(None, &own.from)?
+        let from = if let SetBody::Select(select) = body {
+            self.name_items(None, &select.from)?
         } else {
             Vec::new()
         };
@@ -128,17 +129,17 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     /// Prints the clause WITH that was bound last.
     pub(super) fn with(&mut self, all: &[Cte], indent: usize) -> Printed {
         let Some(first) = all.first() else { return Ok(String::new()) };
-        let (inner, form) =
-            (line(indent + STEP, ""), ResultForm { has_names: true, ..ResultForm::default() });
+        let inner = line(indent + STEP, "");
+        let form = ResultForm { has_names: true, ..ResultForm::default() };
         // A query of WITH RECURSIVE follows those that it reads.
         let mut all = Vec::from_iter((self.binder.visible_ctes.len() - all.len()..).zip(all));
-        all.sort_by_key(|own| self.binder.visible_ctes[own.0].number);
+        all.sort_by_key(|entry| self.binder.visible_ctes[entry.0].number);
         let all = listed(&all, &mut |&(place, cte)| {
             let mut out = quote_ident(&cte.name.text);
             out.extend(cte.columns.first().map(|_| format!("({})", names(&cte.columns))));
-            let how = cte
-                .is_materialized
-                .map_or("", |own| if own { "MATERIALIZED " } else { "NOT MATERIALIZED " });
+            let how = cte.is_materialized.map_or("", |is_materialized| {
+                if is_materialized { "MATERIALIZED " } else { "NOT MATERIALIZED " }
+            });
             // Within the query, `*` omits the columns of SEARCH and CYCLE. Without RECURSIVE it reads only earlier queries.
             let visible = &mut self.binder.visible_ctes;
             visible[place].appended = appended(cte).len();
@@ -155,17 +156,18 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     /// Prints SEARCH and CYCLE.
     fn traversal(&mut self, cte: &Cte) -> Printed {
         let mut out = String::new();
-        if let Some(own) = &cte.search {
-            let order = if own.is_breadth_first { "BREADTH" } else { "DEPTH" };
-            let (columns, sequence) = (names(&own.columns), quote_ident(&own.sequence.text));
+        if let Some(search) = &cte.search {
+            let order = if search.is_breadth_first { "BREADTH" } else { "DEPTH" };
+            let columns = names(&search.columns);
+            let sequence = quote_ident(&search.sequence.text);
             out += &format!(" SEARCH {order} FIRST BY {columns} SET {sequence}");
         }
-        if let Some(own) = &cte.cycle {
-            let [mark, other] = own.values.each_ref().map(|value| self.value(value, 0));
+        if let Some(cycle) = &cte.cycle {
+            let [mark, other] = cycle.values.each_ref().map(|value| self.value(value, 0));
             let values = format!(" TO {} DEFAULT {}", mark?.text, other?.text);
             let values = when(values != " TO true DEFAULT false", &values);
-            let [mark, path] = [&own.mark, &own.path].map(|name| quote_ident(&name.text));
-            out += &format!(" CYCLE {} SET {mark}{values} USING {path}", names(&own.columns));
+            let [mark, path] = [&cycle.mark, &cycle.path].map(|name| quote_ident(&name.text));
+            out += &format!(" CYCLE {} SET {mark}{values} USING {path}", names(&cycle.columns));
         }
         Ok(out)
     }
@@ -180,7 +182,9 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         let print = |row: &Vec<ast::Expr>| {
             let values = self.expanded(row, indent)?.into_iter().zip(types);
             values
-                .map(|(own, to)| self.stored_as(own, to).map(|own| self.in_list_of_values(&own)))
+                .map(|(term, to)| {
+                    self.stored_as(term, to).map(|term| self.in_list_of_values(&term))
+                })
                 .collect()
         };
         rows.iter().map(print).collect()
@@ -196,15 +200,15 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     ) -> Result<Vec<Output>, SqlError> {
         let (bound, _) = self.binder.nested(|binder| binder.set_body(body, None))?;
         match body {
-            SetBody::Operation(own) => {
+            SetBody::Operation(operation) => {
                 *out += &self.set_operation(
-                    own,
+                    operation,
                     ResultForm { united: &bound.fields, keeps_literals: false, ..form },
                     indent,
                 )?
             }
             SetBody::Values(rows) => {
-                let types = Vec::from_iter(bound.fields.iter().map(|own| of_type(&own.ty)));
+                let types = Vec::from_iter(bound.fields.iter().map(|field| of_type(&field.ty)));
                 let rows = self.rows(rows, &types, indent + STEP)?;
                 *out += " VALUES ";
                 *out += &listed(&rows, &mut |row| Ok(format!("({})", row.join(","))))?;
@@ -215,20 +219,21 @@ impl<'a, 's> QueryPrinter<'a, 's> {
             .fields
             .into_iter()
             .zip(1..)
-            .map(|(own, at): (_, usize)| (own.name, at.to_string()))
+            .map(|(field, at): (_, usize)| (field.name, at.to_string()))
             .collect())
     }
 
     fn set_operation(
         &mut self,
-        own: &SetOperation,
+        operation: &SetOperation,
         form: ResultForm<'_>,
         indent: usize,
     ) -> Printed {
         budget::step();
-        let (start, inner) = (line(indent, ""), line(indent + STEP, ""));
-        let left = match without_parentheses(&own.left) {
-            SetBody::Operation(left) if (left.op, left.all) == (own.op, own.all) => {
+        let start = line(indent, "");
+        let inner = line(indent + STEP, "");
+        let left = match without_parentheses(&operation.left) {
+            SetBody::Operation(left) if (left.op, left.all) == (operation.op, operation.all) => {
                 self.set_operation(left, form, indent)? + &start
             }
             SetBody::Operation(left) => {
@@ -237,18 +242,18 @@ impl<'a, 's> QueryPrinter<'a, 's> {
             left => self.side(left, form, indent)? + &start,
         };
         let form = ResultForm { has_names: false, ..form };
-        let right = match without_parentheses(&own.right) {
+        let right = match without_parentheses(&operation.right) {
             SetBody::Operation(right) => {
                 format!(" ({inner}{}{start})", self.set_operation(right, form, indent + STEP)?)
             }
             right => start + &self.side(right, form, indent)?,
         };
-        let word = match own.op {
+        let word = match operation.op {
             SetOperator::Union => "UNION",
             SetOperator::Intersect => "INTERSECT",
             SetOperator::Except => "EXCEPT",
         };
-        Ok(left + word + if own.all { " ALL" } else { "" } + &right)
+        Ok(left + word + if operation.all { " ALL" } else { "" } + &right)
     }
 
     fn side(&mut self, body: &SetBody, form: ResultForm<'_>, indent: usize) -> Printed {
@@ -268,7 +273,8 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     ) -> Result<Vec<Output>, SqlError> {
         self.binder.level().has_from = !select.from.is_empty();
         self.binder.name_windows(&select.windows)?;
-        let ((list, outputs), inner) = (self.outputs(&select.items, form, indent)?, indent + STEP);
+        let (list, outputs) = self.outputs(&select.items, form, indent)?;
+        let inner = indent + STEP;
         let distinct = match &select.distinct {
             Distinct::No => String::new(),
             Distinct::All => " DISTINCT".to_owned(),
@@ -278,8 +284,8 @@ impl<'a, 's> QueryPrinter<'a, 's> {
             ),
         };
         out.extend([" SELECT", &distinct, &list, from]);
-        let windows = listed(&select.windows, &mut |(name, own)| {
-            Ok(format!("{} AS {}", quote_ident(&name.text), self.window(own, inner)?))
+        let windows = listed(&select.windows, &mut |(name, window)| {
+            Ok(format!("{} AS {}", quote_ident(&name.text), self.window(window, inner)?))
         })?;
         for (words, text) in [
             ("  WHERE ", self.filter(select.filter.as_ref(), inner)?),
@@ -299,8 +305,10 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         form: ResultForm<'_>,
         indent: usize,
     ) -> Result<(String, Vec<Output>), SqlError> {
-        let (mut out, mut outputs) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut outputs = Vec::new();
         for item in items {
+            // Expand the item into one term for each of its columns.
             let bound = self.binder.items(std::slice::from_ref(item), Clause::Select)?;
             let terms: Vec<PrintedTerm> = match item {
                 SelectItem::Expr { expr, .. } => {
@@ -309,13 +317,17 @@ impl<'a, 's> QueryPrinter<'a, 's> {
                 SelectItem::Star { .. } => bound
                     .values
                     .into_iter()
-                    .map(|own| self.column_of_row(own))
+                    .map(|value| self.column_of_row(value))
                     .collect::<Result<_, _>>()?,
             };
             for (mut term, field) in terms.into_iter().zip(bound.fields) {
                 let at = outputs.len();
+                // An untyped literal gets the column type of its set operation, or else text.
                 if term.value.ty == DataType::Unknown && !form.keeps_literals {
-                    let ty = form.united.get(at).map_or(&DataType::Text, |own| &own.ty);
+                    let ty = form
+                        .united
+                        .get(at)
+                        .map_or(&DataType::Text, |united_column| &united_column.ty);
                     term = self.typed(term, &of_type(ty))?;
                 }
                 let text = self.in_list_of_values(&term);
@@ -324,9 +336,10 @@ impl<'a, 's> QueryPrinter<'a, 's> {
                     (_, true) => format!(",{text}"),
                     (_, false) => format!(",{}{text}", line(indent, "    ")),
                 };
-                let name = form.columns.get(at).map_or(&field.name, |own| &own.name);
+                // Add AS unless the term already implies the name of the column.
+                let name = form.columns.get(at).map_or(&field.name, |column| &column.name);
                 let implied = match &term.kind {
-                    TermShape::Column(own) => Some(own.as_str()),
+                    TermShape::Column(column_name) => Some(column_name.as_str()),
                     _ => (!form.has_names).then_some("?column?"),
                 };
                 if implied != Some(name.as_str()) {

@@ -105,7 +105,7 @@ pub(super) fn unlimited(value: &Typed) -> Typed {
 
 /// Returns the texts of terms with commas between them.
 pub(super) fn joined(terms: &[PrintedTerm]) -> String {
-    Vec::from_iter(terms.iter().map(|own| own.text.as_str())).join(", ")
+    Vec::from_iter(terms.iter().map(|term| term.text.as_str())).join(", ")
 }
 
 impl QueryPrinter<'_, '_> {
@@ -124,7 +124,7 @@ impl QueryPrinter<'_, '_> {
 
     /// Returns `ROW(…)`.
     pub(super) fn row(&self, fields: &[PrintedTerm]) -> String {
-        let texts = Vec::from_iter(fields.iter().map(|own| self.in_list_of_values(own)));
+        let texts = Vec::from_iter(fields.iter().map(|field| self.in_list_of_values(field)));
         format!("ROW({})", texts.join(", "))
     }
 
@@ -142,7 +142,7 @@ impl QueryPrinter<'_, '_> {
             true => (" AND ", Around::And, TermShape::And),
             false => (" OR ", Around::Or, TermShape::Or),
         };
-        let texts = Vec::from_iter(parts.iter().map(|own| self.operand(own, around)));
+        let texts = Vec::from_iter(parts.iter().map(|part| self.operand(part, around)));
         PrintedTerm::condition(self.grouped(texts.join(word)), kind)
     }
 

@@ -45,14 +45,17 @@ impl<'a> Binder<'a> {
         columns: &mut Scope,
     ) -> Result<(), SqlError> {
         let mut types =
-            self.names.scope().into_iter().flat_map(|own| own.catalog.types(own.database));
-        let may_have = types.any(|own| {
+            self.names.scope().into_iter().flat_map(|scope| scope.catalog.types(scope.database));
+        let may_have = types.any(|user_type| {
             budget::search(view.columns.len());
-            matches!(own.descriptor.shape, TypeShape::Domain(_))
-                && view.columns.iter().any(|column| column.ty.innermost() == own.ty.innermost())
+            matches!(user_type.descriptor.shape, TypeShape::Domain(_))
+                && view
+                    .columns
+                    .iter()
+                    .any(|column| column.ty.innermost() == user_type.ty.innermost())
         });
         if may_have
-            || self.names.scope().is_some_and(|own| reaches_standard_domain(own.catalog, view))
+            || self.names.scope().is_some_and(|scope| reaches_standard_domain(scope.catalog, view))
         {
             Self::new(self.names, &[]).nested(|binder| binder.user_view(view, None, columns))?;
         }
@@ -78,7 +81,7 @@ impl<'a> Binder<'a> {
 
     /// Returns the type of a node, with its value if that is a constant. Binds the node if no outer one has been bound.
     pub(super) fn type_of(&mut self, node: &ast::Expr) -> Result<Typed, SqlError> {
-        match self.trace.as_ref().and_then(|own| own.types.get(&std::ptr::from_ref(node))) {
+        match self.trace.as_ref().and_then(|trace| trace.types.get(&std::ptr::from_ref(node))) {
             Some(known) => Ok(known.clone()),
             None => self.expr(node).map(|value| without_operands(&value)),
         }
@@ -97,16 +100,23 @@ pub(super) fn without_operands(value: &Typed) -> Typed {
 
 /// Whether a view or a relation below it has a domain of `information_schema`, or is a system view.
 fn reaches_standard_domain(catalog: &Catalog, view: &Rc<ViewDescriptor>) -> bool {
-    let (mut open, mut seen) = (vec![view], BTreeSet::new());
+    let mut open = vec![view];
+    let mut seen = BTreeSet::new();
     while let Some(view) = open.pop() {
-        if view.query.resolved.types.values().any(|own| is_standard_domain(own.0)) {
+        if view
+            .query
+            .resolved
+            .types
+            .values()
+            .any(|resolved_type| is_standard_domain(resolved_type.0))
+        {
             return true;
         }
-        for oid in view.tables.iter().map(|own| own.oid).filter(|oid| seen.insert(*oid)) {
-            let columns = catalog.table_by_oid(oid).map_or(&[][..], |own| &own.columns[..]);
+        for oid in view.tables.iter().map(|table| table.oid).filter(|oid| seen.insert(*oid)) {
+            let columns = catalog.table_by_oid(oid).map_or(&[][..], |table| &table.columns[..]);
             budget::search(1 + columns.len());
             if oid < FIRST_USER_OID
-                || columns.iter().filter_map(|own| own.rules.domain).any(is_standard_domain)
+                || columns.iter().filter_map(|column| column.rules.domain).any(is_standard_domain)
             {
                 return true;
             }

@@ -39,12 +39,12 @@ impl QueryPrinter<'_, '_> {
         ty: &DataType,
         indent: usize,
     ) -> TermResult {
-        self.term(node, indent).and_then(|own| self.typed(own, &of_type(ty)))
+        self.term(node, indent).and_then(|term| self.typed(term, &of_type(ty)))
     }
 
     /// Does the same for a value that is stored or counted.
     pub(super) fn hidden_cast(&mut self, node: &ast::Expr, to: &Typed, indent: usize) -> Printed {
-        Ok(self.term(node, indent).and_then(|own| self.stored_as(own, to))?.text)
+        Ok(self.term(node, indent).and_then(|term| self.stored_as(term, to))?.text)
     }
 
     /// Prints a condition. Returns an empty text without one.
@@ -55,18 +55,21 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints expressions with their casts to one type.
     pub(super) fn all_as(&mut self, nodes: &[ast::Expr], to: &Typed, indent: usize) -> Printed {
-        let all =
-            nodes.iter().map(|own| self.term(own, indent).and_then(|it| self.coerced(it, to)));
+        let all = nodes
+            .iter()
+            .map(|node| self.term(node, indent).and_then(|term| self.coerced(term, to)));
         Ok(joined(&all.collect::<Result<Vec<_>, _>>()?))
     }
 
     /// Prints an expression. A literal stays without a type.
     pub(super) fn term(&mut self, node: &ast::Expr, indent: usize) -> TermResult {
         budget::step();
+
+        // Signed numbers, columns, parameters and DEFAULT have no operands to print.
         if let Some(digits) = signed_number(node) {
             return self.constant(literal(&Literal::Number(digits), node.position)?);
         } else if let ExprKind::Column(_) | ExprKind::Param(_) = node.kind {
-            return self.binder.expr(node).and_then(|own| self.reference(&own));
+            return self.binder.expr(node).and_then(|value| self.reference(&value));
         } else if node.kind == ExprKind::Default {
             return Ok(PrintedTerm::new(
                 "DEFAULT".to_owned(),
@@ -74,6 +77,8 @@ impl QueryPrinter<'_, '_> {
                 of_type(&DataType::Unknown),
             ));
         }
+
+        // Every other node is printed with the type that the binder has given it.
         let value = self.binder.type_of(node)?;
         let of = |text, kind| PrintedTerm::new(text, kind, value.clone());
         let mut term = match &node.kind {
@@ -82,12 +87,14 @@ impl QueryPrinter<'_, '_> {
                 of(self.prefix(op, operand, node.position, indent)?, TermShape::Operator(None))
             }
             ExprKind::Binary { op, left, right } => {
-                let own = self.binary(op, [left, right], node.position, indent)?;
-                of(own.text, own.kind)
+                let operation = self.binary(op, [left, right], node.position, indent)?;
+                of(operation.text, operation.kind)
             }
             ExprKind::Cast { operand, .. } => self.written_cast(operand, &value, indent)?,
             ExprKind::Function(call) => self.call(call, &value, indent)?,
-            ExprKind::Form(own) => self.form(own.kind, &own.call, &own.clauses, &value, indent)?,
+            ExprKind::Form(form) => {
+                self.form(form.kind, &form.call, &form.clauses, &value, indent)?
+            }
             ExprKind::Case { operand, branches, otherwise } => {
                 let ends = [operand.as_deref(), otherwise.as_deref()];
                 of(self.case(ends, branches, &value, indent)?, TermShape::Closed)
@@ -110,7 +117,7 @@ impl QueryPrinter<'_, '_> {
             }
             ExprKind::Collate { operand, collation } => {
                 let name = self.collation(collation)?;
-                self.term(operand, indent).map(|own| self.collated(own, name))?
+                self.term(operand, indent).map(|term| self.collated(term, name))?
             }
             _ => self.predicate(node, indent)?,
         };
@@ -152,7 +159,7 @@ impl QueryPrinter<'_, '_> {
         indent: usize,
     ) -> Printed {
         let inner = indent + 4;
-        let operand = operand.map(|own| self.value(own, inner)).transpose()?;
+        let operand = operand.map(|expr| self.value(expr, inner)).transpose()?;
         // Each branch has a whole condition, and the value after WHEN if its operator needs no schema.
         let mut tests = Vec::new();
         for CaseBranch { when, .. } in branches {
@@ -166,15 +173,15 @@ impl QueryPrinter<'_, '_> {
             let whole = self.infix(&used, [operand.clone(), value])?.text;
             tests.push((whole, (!used.has_schema()).then_some(short)));
         }
-        let operand = operand.filter(|_| tests.iter().all(|own| own.1.is_some()));
-        let mut out = line(indent, "CASE ") + operand.as_ref().map_or("", |own| &own.text);
+        let operand = operand.filter(|_| tests.iter().all(|test| test.1.is_some()));
+        let mut out = line(indent, "CASE ") + operand.as_ref().map_or("", |term| &term.text);
         for ((whole, short), branch) in tests.into_iter().zip(branches) {
             let test = short.filter(|_| operand.is_some()).unwrap_or(whole);
             let result = self.all_as(std::slice::from_ref(&branch.then), to, inner)?;
             out += &line(inner, &format!("WHEN {test} THEN {result}"));
         }
         let last = match otherwise {
-            Some(own) => self.all_as(std::slice::from_ref(own), to, inner)?,
+            Some(default) => self.all_as(std::slice::from_ref(default), to, inner)?,
             None => self.null(to)?.text,
         };
         Ok(out + &line(inner, "ELSE ") + &last + &line(indent, "END"))
@@ -182,7 +189,8 @@ impl QueryPrinter<'_, '_> {
 
     /// Prints a value with all brackets that follow it.
     fn subscripts(&mut self, node: &ast::Expr, indent: usize) -> Printed {
-        let (mut inner, mut brackets) = (node, Vec::new());
+        let mut inner = node;
+        let mut brackets = Vec::new();
         while inner.position == node.position {
             let (operand, bracket) = match &inner.kind {
                 ExprKind::Subscript { operand, index } => (operand, (None, Some(&**index))),
@@ -209,13 +217,14 @@ impl QueryPrinter<'_, '_> {
     ) -> Printed {
         let has_keys = *of == DataType::Jsonb || of.oid() == oid::HSTORE;
         let ty = if has_keys { DataType::Text } else { DataType::Int4 };
-        let mut bound = |own: Option<&ast::Expr>| -> Printed {
-            own.map_or(Ok(String::new()), |own| Ok(self.value_as(own, &ty, indent)?.text))
+        let mut bound = |subscript: Option<&ast::Expr>| -> Printed {
+            subscript.map_or(Ok(String::new()), |expr| Ok(self.value_as(expr, &ty, indent)?.text))
         };
-        let (mut out, is_slice) = (String::new(), all.iter().any(|own| own.0.is_some()));
+        let mut out = String::new();
+        let is_slice = all.iter().any(|bracket| bracket.0.is_some());
         for (low, high) in all {
             let low = match low {
-                Some(own) => bound(*own)? + ":",
+                Some(lower_bound) => bound(*lower_bound)? + ":",
                 None if is_slice => "1:".to_owned(),
                 None => String::new(),
             };

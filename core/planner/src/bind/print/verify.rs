@@ -39,14 +39,14 @@ pub fn printed_expression(
 ) -> Option<PrintedExpression> {
     let (stored, kind) = expression;
     let printed = budget::bounded(|| {
-        let (node, mut binder) =
-            (parse_expression(&stored.text)?, Binder::for_printing(definer.names));
+        let node = parse_expression(&stored.text)?;
+        let mut binder = Binder::for_printing(definer.names);
         binder.resolver = NameResolver::of(stored);
         let (old, ty) = binder.of_kind(&node, kind)?;
         let mut printer = QueryPrinter::new(binder, spelling, pretty);
         printer.enter_scope(kind.scope());
         printer.bare_depth = (!matches!(kind, StoredKind::Trigger(_))).then_some(1);
-        let to = if let StoredKind::Value(own) = kind { own } else { &ty };
+        let to = if let StoredKind::Value(stored_type) = kind { stored_type } else { &ty };
         let term = printer.term(&node, 0)?;
         let PrintedTerm { text, kind: outermost, .. } = printer.stored_as(term, &of_type(to))?;
         let text = in_lines(&text);
@@ -95,7 +95,8 @@ pub fn printed_policy(
     spelling: Spelling<'_>,
     definer: Definer<'_>,
 ) -> Option<String> {
-    let (name, mut printed) = (quote_ident(&view.columns.first()?.name), None);
+    let name = quote_ident(&view.columns.first()?.name);
+    let mut printed = None;
     verified(view, definer, &mut |binder, query| {
         let [from, condition] = QueryPrinter::new(binder, spelling, false).policy(query)?;
         Ok(format!(
@@ -126,9 +127,9 @@ fn verified(
         let resolver = NameResolver::New { resolved: Box::default(), definer, has_table: false };
         let (plans, fields) =
             bound(binder(resolver, None), &Statement::Query(parse_query(&text)?.into()))?;
-        let columns = view.columns.iter().map(|own| (&own.name, &own.ty));
+        let columns = view.columns.iter().map(|column| (&column.name, &column.ty));
         let (own_plans, own_fields) = bound(stored(), &Statement::Query(query.into()))?;
-        let is_same = fields.iter().map(|own| (&own.name, &own.ty)).eq(columns)
+        let is_same = fields.iter().map(|field| (&field.name, &field.ty)).eq(columns)
             && are_equivalent(plans, own_plans)
             && fields.iter().zip(&own_fields).all(|(one, other)| one.rules == other.rules);
         Ok(is_same.then_some(text))
@@ -147,9 +148,9 @@ pub(super) fn bound(
     binder
         .changes
         .into_iter()
-        .map(|own| own.1)
+        .map(|change| change.1)
         .chain([root])
-        .for_each(|own| add_plans(own, &mut plans));
+        .for_each(|root| add_plans(root, &mut plans));
     Ok((plans, fields))
 }
 
@@ -163,7 +164,7 @@ pub(super) fn are_equivalent(mut one: Vec<LogicalPlan>, mut other: Vec<LogicalPl
         if let LogicalPlan::Scan { alias, .. } = node {
             *alias = None;
         }
-        node.exprs_mut().into_iter().for_each(|own| *own = comparable(own));
+        node.exprs_mut().into_iter().for_each(|expr| *expr = comparable(expr));
         open.extend(node.inputs_mut());
     }
     one == other
@@ -180,40 +181,41 @@ fn holder(
 
 /// Adds all that decides the effect of a statement, as plans.
 fn add_plans(root: BoundRoot, plans: &mut Vec<LogicalPlan>) {
+    // Expressions outside a plan are wrapped in one. An assignment becomes its column and its value.
     let assigned =
-        |all: Vec<(usize, Expr)>| all.into_iter().flat_map(|(at, own)| [Expr::Column(at), own]);
+        |all: Vec<(usize, Expr)>| all.into_iter().flat_map(|(at, value)| [Expr::Column(at), value]);
     let rows = |source| match source {
-        BoundChange::Scan(own) => holder(own.subqueries, own.filter),
-        BoundChange::Join(own) => own.plan,
+        BoundChange::Scan(scan) => holder(scan.subqueries, scan.filter),
+        BoundChange::Join(join) => join.plan,
     };
-    let (plan, returning) = match root {
-        BoundRoot::Query(plan) => (plan, None),
-        BoundRoot::Merge(join, actions, returning) => {
-            plans.extend(
-                actions
-                    .into_iter()
-                    .map(|own| holder(Vec::new(), assigned(own.values).chain(own.condition))),
-            );
-            (join.plan, returning)
-        }
-        BoundRoot::Insert { source, conflict, returning, .. } => {
-            if let Some(own) = conflict {
-                plans.push(holder(Vec::new(), own.indexes.into_iter().map(Expr::Column)));
-                plans
-                    .extend(own.update.map(|it| {
-                        holder(it.subqueries, assigned(it.assignments).chain(it.filter))
-                    }));
+
+    // Add the parts that are specific to the statement, and then its rows and RETURNING.
+    let (plan, returning) =
+        match root {
+            BoundRoot::Query(plan) => (plan, None),
+            BoundRoot::Merge(join, actions, returning) => {
+                plans.extend(actions.into_iter().map(|action| {
+                    holder(Vec::new(), assigned(action.values).chain(action.condition))
+                }));
+                (join.plan, returning)
             }
-            (source, returning)
-        }
-        BoundRoot::Update { source, assignments, returning } => {
-            plans.push(holder(Vec::new(), assigned(assignments)));
-            (rows(source), returning)
-        }
-        BoundRoot::Delete { source, returning } => (rows(source), returning),
-    };
+            BoundRoot::Insert { source, conflict, returning, .. } => {
+                if let Some(conflict) = conflict {
+                    plans.push(holder(Vec::new(), conflict.indexes.into_iter().map(Expr::Column)));
+                    plans.extend(conflict.update.map(|update| {
+                        holder(update.subqueries, assigned(update.assignments).chain(update.filter))
+                    }));
+                }
+                (source, returning)
+            }
+            BoundRoot::Update { source, assignments, returning } => {
+                plans.push(holder(Vec::new(), assigned(assignments)));
+                (rows(source), returning)
+            }
+            BoundRoot::Delete { source, returning } => (rows(source), returning),
+        };
     plans.extend([
         plan,
-        holder(Vec::new(), returning.and_then(|own| own.values).unwrap_or_default()),
+        holder(Vec::new(), returning.and_then(|output| output.values).unwrap_or_default()),
     ]);
 }

@@ -193,7 +193,8 @@ impl Renumbering<'_> {
                 && let [left, word, right] = Vec::from_iter(rest.split(' '))[..]
                 && let (Ok(left), Ok(right)) = (left.parse::<u32>(), right.parse::<u32>())
             {
-                let [left, right] = [left, right].map(|own| self.number(own).unwrap_or(own));
+                let [left, right] = [left, right]
+                    .map(|operand_type| self.number(operand_type).unwrap_or(operand_type));
                 name = format!("{mark}{left} {word} {right}");
             }
             self.follow(&mut oid);
@@ -246,18 +247,18 @@ impl HasOids for DataType {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         let numbers = match self {
             Self::Array(element) => return map.follow(element),
-            Self::Enum(own) => {
-                let own = Arc::make_mut(own);
-                [&mut own.oid, &mut own.array_oid]
+            Self::Enum(enum_type) => {
+                let enum_type = Arc::make_mut(enum_type);
+                [&mut enum_type.oid, &mut enum_type.array_oid]
             }
-            Self::Row(own) => {
-                let own = Arc::make_mut(own);
-                [&mut own.oid, &mut own.array_oid]
+            Self::Row(row_type) => {
+                let row_type = Arc::make_mut(row_type);
+                [&mut row_type.oid, &mut row_type.array_oid]
             }
-            Self::Range(own) => {
-                let own = Arc::make_mut(own);
-                let own = &mut own.names[usize::from(own.is_multirange)];
-                [&mut own.oid, &mut own.array_oid]
+            Self::Range(range_type) => {
+                let range_type = Arc::make_mut(range_type);
+                let type_name = &mut range_type.names[usize::from(range_type.is_multirange)];
+                [&mut type_name.oid, &mut type_name.array_oid]
             }
             _ if self.user_oid().is_some() => return map.refuse(&format!("the type {self}")),
             _ => return, // built in
@@ -281,9 +282,9 @@ impl HasOids for TypeShape {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         match self {
             Self::Enum => {}
-            Self::Domain(own) => map.follow(own),
+            Self::Domain(domain) => map.follow(domain),
             Self::Composite(fields) => map.follow(fields),
-            Self::Range(own) => map.follow(own),
+            Self::Range(range) => map.follow(range),
         }
     }
 }
@@ -301,7 +302,7 @@ impl HasOids for RoutineForm {
                 map.follow(hints);
             }
             Self::Cast(function, _) => map.follow(function),
-            Self::Collation(own) => map.follow(own),
+            Self::Collation(collation) => map.follow(collation),
             Self::Configuration(dictionaries) => map.follow(dictionaries),
             Self::Dictionary(template, _) => map.follow(template),
         }
@@ -327,13 +328,13 @@ impl<T: HasOids> HasOids for Box<T> {
 
 impl<T: HasOids> HasOids for Option<T> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
-        self.iter_mut().for_each(|own| map.follow(own));
+        self.iter_mut().for_each(|value| map.follow(value));
     }
 }
 
 impl<T: HasOids> HasOids for Vec<T> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
-        self.iter_mut().for_each(|own| map.follow(own));
+        self.iter_mut().for_each(|element| map.follow(element));
     }
 }
 

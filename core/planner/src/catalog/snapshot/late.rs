@@ -16,10 +16,10 @@ impl Catalog {
 
     /// Returns a relation by its database, schema and name.
     pub(super) fn named(&self, name: (u32, &str, &str)) -> Option<&Relation> {
-        let first = self.names.after(|own| (own.0, &*own.1, &*own.2) < name).next();
-        match first.map(|(_, own)| own) {
-            Some(own) if (own.database(), own.schema(), own.name()) == name => {
-                Some(self.with_columns(own))
+        let first = self.names.after(|key| (key.0, &*key.1, &*key.2) < name).next();
+        match first.map(|(_, relation)| relation) {
+            Some(relation) if (relation.database(), relation.schema(), relation.name()) == name => {
+                Some(self.with_columns(relation))
             }
             Some(_) | None => {
                 self.later()?.named(name).filter(|new| self.relations.get(&new.oid()).is_none())
@@ -33,8 +33,8 @@ impl Catalog {
     }
 
     /// Returns a relation of the snapshot with the columns that statements use.
-    pub(super) fn with_columns<'a>(&'a self, own: &'a Relation) -> &'a Relation {
-        self.altered.as_ref().and_then(|all| all.get(&own.oid())).unwrap_or(own)
+    pub(super) fn with_columns<'a>(&'a self, relation: &'a Relation) -> &'a Relation {
+        self.altered.as_ref().and_then(|all| all.get(&relation.oid())).unwrap_or(relation)
     }
 
     /// Whether a table has newer columns than in the snapshot. Its descriptor then serves only reads.
@@ -53,9 +53,10 @@ impl Catalog {
     /// Gives each table the columns that it has in [`Self::present`], if they can describe the rows of the snapshot.
     pub fn adopt_columns(&mut self) {
         let Some(later) = self.later() else { return };
-        let (mut altered, mut kept) = (BTreeMap::new(), Vec::new());
-        for own in self.relations.values() {
-            let Relation::Table(old) = own else { continue };
+        let mut altered = BTreeMap::new();
+        let mut kept = Vec::new();
+        for relation in self.relations.values() {
+            let Relation::Table(old) = relation else { continue };
             match later.table_by_oid(old.oid) {
                 Some(new) if Rc::ptr_eq(old, new) || old.columns == new.columns => {}
                 Some(new) if self.can_adopt(old, new) => {
@@ -66,7 +67,7 @@ impl Catalog {
         }
         // A parent and its children need the same columns.
         while let Some(table) = kept.pop() {
-            for oid in self.parents(table).map(|own| own.oid).chain(self.children(table)) {
+            for oid in self.parents(table).map(|parent| parent.oid).chain(self.children(table)) {
                 kept.extend(altered.remove(&oid).and_then(|_| self.table_by_oid(oid)));
             }
         }
@@ -75,9 +76,10 @@ impl Catalog {
 
     /// Whether a table has kept its storage and its relatives, and the types of its columns are those of the snapshot.
     fn can_adopt(&self, old: &TableDescriptor, new: &TableDescriptor) -> bool {
-        let parent = |table: &TableDescriptor| table.parent.as_ref().map(|own| own.oid);
-        let parts =
-            |table: &TableDescriptor| table.partitioning.as_ref().map(|own| own.parts.clone());
+        let parent = |table: &TableDescriptor| table.parent.as_ref().map(|parent| parent.oid);
+        let parts = |table: &TableDescriptor| {
+            table.partitioning.as_ref().map(|partitioning| partitioning.parts.clone())
+        };
         let has_old_type = |column: &ColumnDescriptor| {
             self.data_type(column.ty.oid(), -1) == self.present().data_type(column.ty.oid(), -1)
         };
@@ -90,15 +92,19 @@ impl Catalog {
 
 /// Returns `new` without the indexes and the NOT NULL constraints that do not hold for the rows of `old`.
 fn for_old_rows(old: &TableDescriptor, new: &TableDescriptor) -> TableDescriptor {
-    let (schema, name) = (old.schema.clone(), old.name.clone());
+    let schema = old.schema.clone();
+    let name = old.name.clone();
     // With the old version, a fence refuses the descriptor.
     let mut table = TableDescriptor { version: old.version, schema, name, ..new.clone() };
     table.indexes.retain(|index| {
-        old.indexes.iter().any(|own| own.id == index.id && own.options.build.is_none())
+        old.indexes
+            .iter()
+            .any(|old_index| old_index.id == index.id && old_index.options.build.is_none())
     });
     for column in &mut table.columns {
-        let before = old.columns.iter().find(|own| own.id == column.id);
-        column.nullable |= before.map_or(column.missing.is_none(), |own| own.nullable);
+        let before = old.columns.iter().find(|old_column| old_column.id == column.id);
+        column.nullable |=
+            before.map_or(column.missing.is_none(), |old_column| old_column.nullable);
     }
     table
 }

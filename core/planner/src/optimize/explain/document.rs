@@ -52,14 +52,15 @@ impl PlanMember {
             Self::Plain(text) => text.clone(),
             Self::Text(text) => quoted(text),
             Self::Keys(all) => {
-                format!("[{}]", Vec::from_iter(all.iter().map(|own| quoted(own))).join(", "))
+                format!("[{}]", Vec::from_iter(all.iter().map(|key| quoted(key))).join(", "))
             }
             Self::Object(all) => {
-                let all = all.iter().map(|(name, own)| format!("\"{name}\": {}", own.json(&inner)));
+                let all =
+                    all.iter().map(|(name, member)| format!("\"{name}\": {}", member.json(&inner)));
                 format!("{{{}}}", lines(all.collect()))
             }
             Self::Plans(all) => {
-                format!("[{}]", lines(all.iter().map(|own| own.json(&inner)).collect()))
+                format!("[{}]", lines(all.iter().map(|plan| plan.json(&inner)).collect()))
             }
         })
     }
@@ -68,23 +69,22 @@ impl PlanMember {
         let inner = deeper(pad);
         charged(match self {
             Self::Plain(_) | Self::Text(_) => self.json(pad),
-            Self::Keys(all) => all.iter().map(|own| format!("\n{pad}- {}", quoted(own))).collect(),
+            Self::Keys(all) => all.iter().map(|key| format!("\n{pad}- {}", quoted(key))).collect(),
             Self::Object(all) => all
                 .iter()
-                .map(|(name, own)| format!("\n{pad}{name}: {}", own.yaml(&inner)))
+                .map(|(name, member)| format!("\n{pad}{name}: {}", member.yaml(&inner)))
                 .collect(),
             Self::Plans(all) => all
                 .iter()
-                .map(|own| format!("\n{pad}- {}", own.yaml(&inner).trim_start()))
+                .map(|plan| format!("\n{pad}- {}", plan.yaml(&inner).trim_start()))
                 .collect(),
         })
     }
 
     fn xml(&self, name: &str, pad: &str) -> String {
-        let (tag, inner) = (
-            name.replace(|own: char| !own.is_ascii_alphanumeric() && own != '_', "-"),
-            deeper(pad),
-        );
+        let tag = name
+            .replace(|character: char| !character.is_ascii_alphanumeric() && character != '_', "-");
+        let inner = deeper(pad);
         let lines = |all: String| format!("\n{all}{pad}");
         let content = match self {
             Self::Plain(text) | Self::Text(text) => text
@@ -93,12 +93,12 @@ impl PlanMember {
                 .replace('>', "&gt;")
                 .replace('\0', ""),
             Self::Keys(all) => {
-                lines(all.iter().map(|own| Self::Text(own.clone()).xml("Item", &inner)).collect())
+                lines(all.iter().map(|key| Self::Text(key.clone()).xml("Item", &inner)).collect())
             }
             Self::Object(all) => {
-                lines(all.iter().map(|(name, own)| own.xml(name, &inner)).collect())
+                lines(all.iter().map(|(name, member)| member.xml(name, &inner)).collect())
             }
-            Self::Plans(all) => lines(all.iter().map(|own| own.xml("Plan", &inner)).collect()),
+            Self::Plans(all) => lines(all.iter().map(|plan| plan.xml("Plan", &inner)).collect()),
         };
         charged(format!("{pad}<{tag}>{content}</{tag}>\n"))
     }

@@ -20,6 +20,8 @@ pub fn explain(plan: &Plan, costs: bool) -> Explanation {
 /// Describes a plan with the chosen parts.
 pub fn explain_with(plan: &Plan, parts: ExplainedParts) -> Explanation {
     let mut out = Explanation { lines: Vec::new(), parts };
+
+    // Describe the changes in WITH first, and then the statement itself.
     for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
         let actual = plan.actual_of(root);
         match root {
@@ -45,6 +47,8 @@ pub fn explain_with(plan: &Plan, parts: ExplainedParts) -> Explanation {
             }
         }
     }
+
+    // The plans of the WITH queries follow under their own headings.
     for (number, cte) in plan.ctes.iter().enumerate().filter(|(_, cte)| !cte.is_empty()) {
         out.heading(0, format!("CTE {}", number + 1));
         out.plan(cte, 1, &plan_names(cte));
@@ -247,6 +251,7 @@ impl Explanation {
                 lookup,
                 method,
             } => {
+                // The text format shows the actual join method. The other formats use the node type of PostgreSQL.
                 let (way, label) = match lookup {
                     Some(_) => ("Lookup", "Join Cond"),
                     None if *method == JoinMethod::Merge => ("Merge", "Merge Cond"),
@@ -261,7 +266,8 @@ impl Explanation {
                 self.node(depth, &format!("{way}{} Join", join_word(*kind)))
                     .is(name)
                     .with("Join Type", &format!("{kind:?}"));
-                let (l, r) = (plan_names(left), plan_names(right));
+                let l = plan_names(left);
+                let r = plan_names(right);
                 let keys: Vec<String> = left_keys
                     .iter()
                     .zip(right_keys)
@@ -269,6 +275,7 @@ impl Explanation {
                     .collect();
                 self.detail(depth, &format!("{label}: {}", keys.join(" AND ")));
                 self.condition("Join Filter", residual.as_ref(), left, right, depth);
+                // A lookup join also shows the plan of its right side as an alternative, unless it always looks up.
                 match lookup {
                     Some(lookup) => {
                         self.plan(left, depth + 1, &l);
@@ -360,7 +367,7 @@ impl Explanation {
 
 fn alias_of(source: &ChangeSource) -> Option<&str> {
     match source {
-        ChangeSource::Scan(own) => own.scan.alias.as_deref(),
+        ChangeSource::Scan(change_scan) => change_scan.scan.alias.as_deref(),
         ChangeSource::Join(_) => None,
     }
 }

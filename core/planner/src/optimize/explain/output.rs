@@ -93,11 +93,9 @@ impl ExplainNode {
             ]
         }));
         let Some(ActualRows { rows, loops, costs }) = &self.actual else { return groups };
-        let (runs, costs, mut actual) = (
-            loops.get().max(1),
-            costs.as_ref().filter(|_| self.parts.timing).map(|own| own.borrow()),
-            Vec::new(),
-        );
+        let runs = loops.get().max(1);
+        let costs = costs.as_ref().filter(|_| self.parts.timing).map(|costs| costs.borrow());
+        let mut actual = Vec::new();
         if let Some(costs) = &costs {
             let [startup, total] = [costs.startup, costs.total]
                 .map(|time| format!("{:.3}", time.as_secs_f64() * 1e3 / runs as f64));
@@ -125,7 +123,7 @@ impl ExplainNode {
 
     fn text(&self) -> String {
         let mut groups = self.numbers();
-        let is_unused = self.actual.as_ref().is_some_and(|own| own.loops.get() == 0);
+        let is_unused = self.actual.as_ref().is_some_and(|actual| actual.loops.get() == 0);
         groups.truncate(groups.len() - usize::from(is_unused));
         let line = groups.iter().fold(self.title.clone(), |line, group| {
             group.iter().fold(line, |line, (_, before, value)| line + before + value) + ")"
@@ -156,7 +154,7 @@ impl ExplainNode {
             (!self.output.is_empty()).then(|| ("Output", PlanMember::Keys(self.output.clone()))),
         );
         let counts =
-            self.buffers().into_iter().flatten().map(|own| PlanMember::Plain(own.to_string()));
+            self.buffers().into_iter().flatten().map(|count| PlanMember::Plain(count.to_string()));
         all.extend(["Shared Hit Blocks", "Shared Read Blocks"].into_iter().zip(counts));
         all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
@@ -182,7 +180,11 @@ impl Explanation {
     /// Returns a table as the title of a node names it.
     pub(super) fn relation_text(&self, table: &TableDescriptor, alias: Option<&str>) -> String {
         let schema = if self.parts.verbose { format!("{}.", table.schema) } else { String::new() };
-        format!("{schema}{}{}", table.name, alias.map(|own| format!(" {own}")).unwrap_or_default())
+        format!(
+            "{schema}{}{}",
+            table.name,
+            alias.map(|alias| format!(" {alias}")).unwrap_or_default()
+        )
     }
 
     /// Sets the counters of the node in a line.
@@ -216,7 +218,7 @@ impl Explanation {
                     if !node.output.is_empty() {
                         out.push(format!("{pad}Output: {}", node.output.join(", ")));
                     }
-                    if let Some([hit, read]) = node.buffers().filter(|own| *own != [0, 0]) {
+                    if let Some([hit, read]) = node.buffers().filter(|buffers| *buffers != [0, 0]) {
                         out.push(format!("{pad}Buffers: shared hit={hit} read={read}"));
                     }
                     out.extend(node.requests().map(|(shards, trips)| {
@@ -257,11 +259,15 @@ impl Explanation {
 fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) -> Option<Members> {
     budget::step();
     let (depth, ExplainLine::Node(node)) = lines.split_off_first()? else { return None };
-    let (mut members, mut heading, mut sides) =
-        (node.members(), None, ["Outer", "Inner"].into_iter());
-    while let Some((own, line)) = lines.first().filter(|(own, _)| depth <= own) {
+    let mut members = node.members();
+    let mut heading = None;
+    let mut sides = ["Outer", "Inner"].into_iter();
+
+    // Read the lines up to the next node that is not deeper. Deeper nodes are children, and details are members.
+    while let Some((line_depth, line)) = lines.first().filter(|(line_depth, _)| depth <= line_depth)
+    {
         match line {
-            ExplainLine::Node(_) if own == depth => break,
+            ExplainLine::Node(_) if line_depth == depth => break,
             ExplainLine::Node(_) => {
                 let mut child = node_members(lines, Vec::new())?;
                 let relation = match heading.take() {

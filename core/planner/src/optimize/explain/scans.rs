@@ -9,22 +9,23 @@ use shardforge_value::expr::Expr;
 
 impl Explanation {
     pub(super) fn scan(&mut self, scan: &TableScan, depth: usize) {
-        if let Some(own) = &scan.partitions {
-            let has_node = own.scans.len() != 1;
+        // A partitioned table shows the scans of its partitions, under a common node unless there is exactly one.
+        if let Some(partitions) = &scan.partitions {
+            let has_node = partitions.scans.len() != 1;
             if has_node {
                 self.node(
                     depth,
-                    if own.scans.is_empty() {
+                    if partitions.scans.is_empty() {
                         "Result"
-                    } else if own.merges {
+                    } else if partitions.merges {
                         "Merge Append"
                     } else {
                         "Append"
                     },
                 )
-                .actual = scan.actual.as_ref().map(|own| own.rows.clone());
+                .actual = scan.actual.as_ref().map(|actual| actual.rows.clone());
             }
-            return own.scans.iter().for_each(|part| {
+            return partitions.scans.iter().for_each(|part| {
                 self.plan(&PhysicalPlan::Scan(part.clone()), depth + usize::from(has_node), &[])
             });
         }
@@ -34,10 +35,12 @@ impl Explanation {
             self.detail(depth, &format!("Order By: {}", show(distance, &scan_names(scan))));
         }
         self.filter(scan.filter.as_ref(), &scan_names(scan), depth);
+
+        // A search lists its index scans below the node. Each gets its own counters.
         if let Access::Search { keys, .. } = &scan.access {
             let first = self.lines.len();
             self.search(&scan.table, keys, depth + 1);
-            let mut counters = scan.actual.iter().flat_map(|own| &own.search);
+            let mut counters = scan.actual.iter().flat_map(|actual| &actual.search);
             for (_, line) in &mut self.lines[first..] {
                 if let ExplainLine::Node(node) = line {
                     node.actual = counters.next().cloned();
@@ -54,8 +57,8 @@ impl Explanation {
         left_names: &[String],
         depth: usize,
     ) {
-        let (scan, names): (_, Vec<_>) =
-            (&lookup.scan, left_keys.iter().map(|key| show(key, left_names)).collect());
+        let scan = &lookup.scan;
+        let names: Vec<_> = left_keys.iter().map(|key| show(key, left_names)).collect();
         self.scan_node(scan, Some(lookup.index), depth);
         self.index_condition(
             &equalities(&lookup.keys, &key_names(&scan.table, lookup.index), &names),
@@ -86,7 +89,7 @@ impl Explanation {
             (None, _) => self.node(depth, &format!("Bitmap Heap Scan on {table}")),
         };
         node.on(&scan.table, scan.alias.as_deref());
-        node.actual = scan.actual.as_ref().map(|own| own.rows.clone());
+        node.actual = scan.actual.as_ref().map(|actual| actual.rows.clone());
     }
 
     fn index_condition(&mut self, parts: &[String], depth: usize) {
@@ -150,10 +153,8 @@ fn conditions(table: &TableDescriptor, access: &Access) -> Vec<String> {
     match access {
         Access::Full | Access::Search { .. } | Access::Nearest { .. } => Vec::new(),
         Access::Points { keys, .. } | Access::Prefixes { prefixes: keys, .. } => {
-            let (columns, any) = (
-                columns[..keys.first().map_or(0, Vec::len)].join(", "),
-                if keys.len() == 1 { "" } else { "ANY " },
-            );
+            let columns = columns[..keys.first().map_or(0, Vec::len)].join(", ");
+            let any = if keys.len() == 1 { "" } else { "ANY " };
             vec![format!(
                 "(({columns}) = {any}({}))",
                 keys.iter().map(listed).collect::<Vec<_>>().join("; ")
@@ -169,16 +170,14 @@ fn conditions(table: &TableDescriptor, access: &Access) -> Vec<String> {
 }
 
 fn range_conditions(range: &KeyRange, columns: &[String]) -> Vec<String> {
-    let (mut parts, next) =
-        (equalities(&range.prefix, columns, &[]), &columns[range.prefix.len()..]);
+    let mut parts = equalities(&range.prefix, columns, &[]);
+    let next = &columns[range.prefix.len()..];
     for at in (0..parts.len()).filter(|at| range.nulls >> at & 1 == 1) {
         parts[at] = format!("({} IS NULL)", columns[at]);
     }
     for (bound, sign) in range.low.iter().zip([">"]).chain(range.high.iter().zip(["<"])) {
-        let (keys, values) = (
-            next[..=bound.tail.len()].join(", "),
-            listed([&bound.value].into_iter().chain(&bound.tail)),
-        );
+        let keys = next[..=bound.tail.len()].join(", ");
+        let values = listed([&bound.value].into_iter().chain(&bound.tail));
         let equal = if bound.inclusive { "=" } else { "" };
         parts.push(if bound.tail.is_empty() {
             format!("({keys} {sign}{equal} {values})")

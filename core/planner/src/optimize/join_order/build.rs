@@ -47,6 +47,7 @@ impl JoinPlanner<'_> {
         right: &JoinTree,
         strategy: Strategy,
     ) -> Option<(Side, Vec<usize>)> {
+        // If the right side runs for each left row, replace its plan by one that takes parameters.
         let mut lateral = Vec::new();
         if strategy == Strategy::Range {
             let at = right.set.ilog2() as usize;
@@ -61,18 +62,25 @@ impl JoinPlanner<'_> {
             self.sides[right.set.ilog2() as usize] =
                 Some(Side { plan: path.plan.clone(), table: None });
         }
-        let (mut first, mut second) = (self.build(left)?, self.build(right)?);
+        let mut first = self.build(left)?;
+        let mut second = self.build(right)?;
         lateral.iter_mut().for_each(|(_, value)| *value = placed(value, &first.1));
+
+        // The due conditions are the ON clause of an inner join. For any other join they filter its result.
         let due: Vec<Expr> = self.due(left.set, right.set).cloned().collect();
         let (mut kind, on, above) = match self.dependent(right.set) {
-            Some(own) => (own.kind, own.on.clone(), due),
+            Some(relation) => (relation.kind, relation.on.clone(), due),
             None => (JoinType::Inner, due, Vec::new()),
         };
+
+        // A left join that hashes its left side runs as a right join with swapped sides.
         if (kind, strategy) == (JoinType::Left, Strategy::HashLeft) {
             (kind, first, second) = (JoinType::Right, second, first);
         }
-        let (mut layout, disabled) =
-            ([first.1, second.1].concat(), self.lowering.planning.disabled);
+
+        // Build the operator. `layout` lists the graph's columns in the order of the joined row.
+        let mut layout = [first.1, second.1].concat();
+        let disabled = self.lowering.planning.disabled;
         let on = on.iter().map(|part| placed(part, &layout)).collect();
         let mut plan = if disabled.hash_join && disabled.merge_join && strategy != Strategy::LookUp
         {
@@ -113,8 +121,9 @@ impl JoinPlanner<'_> {
         match strategy {
             Strategy::LookUp => {
                 let rows_max = (4.0 * (right.cost + right.rows * HASHED_ROW) / KEYED_ROW) as usize;
-                *lookup = join::lookup(self.lowering, table, right_keys, disabled.hash_join)
-                    .map(|own| Box::new(Lookup { rows_max: own.rows_max.max(rows_max), ..own }));
+                *lookup = join::lookup(self.lowering, table, right_keys, disabled.hash_join).map(
+                    |lookup| Box::new(Lookup { rows_max: lookup.rows_max.max(rows_max), ..lookup }),
+                );
             }
             Strategy::HashLeft if *kind != JoinType::Right => *method = JoinMethod::HashLeft,
             Strategy::HashRight

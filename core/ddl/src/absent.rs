@@ -34,6 +34,7 @@ async fn missing(
     catalog: &Catalog,
     context: &ExecContext,
 ) -> Result<String, SqlError> {
+    // Choose the name of the kind in messages, and the system table that lists its built-in objects.
     let (kind, table) = match dropped.tag.trim_start_matches("DROP ") {
         "FOREIGN DATA WRAPPER" => ("foreign-data wrapper", None),
         "USER MAPPING" => ("server", None),
@@ -49,14 +50,16 @@ async fn missing(
     for schema in dropped.within.iter().chain([name]).filter_map(ObjectName::schema) {
         permit::authorize_schema(context, catalog, &schema.text, privilege::USAGE)?;
     }
-    let (relation, what) =
-        (names::find(context, catalog, name)?, format!("{} \"{name}\"", kind.to_lowercase()));
+    let relation = names::find(context, catalog, name)?;
+    let what = format!("{} \"{name}\"", kind.to_lowercase());
     let required = |reason: &str| {
         Err(SqlError::new(
             sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
             format!("cannot drop {} {name} because {reason}", kind.to_lowercase()),
         ))
     };
+
+    // A built-in object cannot be dropped, and a relation of another kind is an error.
     if let Some(table) = table
         && is_listed(table, name, context).await?
     {
@@ -65,6 +68,8 @@ async fn missing(
     if let ("FOREIGN TABLE", Some(relation)) = (kind, &relation) {
         return Err(super::drop::wrong_kind("foreign table", relation));
     }
+
+    // The object is missing. The message for a rule or an operator class also names its table or access method.
     match (kind, &dropped.within) {
         ("RULE", Some(table)) => {
             let oid =
@@ -97,5 +102,5 @@ async fn is_listed(
     let mut names =
         rows.iter().filter_map(|row| row.iter().find_map(shardforge_value::datum::Datum::as_str));
     Ok(name.schema().is_none_or(|schema| schema.text == PG_CATALOG)
-        && names.any(|own| own == name.name().text))
+        && names.any(|listed_name| listed_name == name.name().text))
 }

@@ -19,6 +19,8 @@ pub(crate) async fn adopt_index(
             "ALTER TABLE / ADD CONSTRAINT USING INDEX is not supported on partitioned tables";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
+
+    // Find the index, and check that its columns can form a key.
     let catalog = change.context.open.catalog().await?;
     let at = adoptable(&change.new, &name.text, &catalog)
         .map_err(|error| error.at(constraint.position))?;
@@ -31,12 +33,16 @@ pub(crate) async fn adopt_index(
         .iter()
         .map(|key| Name::new(&index.key_name(&change.new, key.column), true, name.position));
     create_table::key_columns(&change.new, &Vec::from_iter(columns))?;
+
+    // Turn the index into the constraint.
     let name = &constraint.name.as_ref().unwrap_or(name).text;
     if constraint.kind == TableConstraintKind::PrimaryKey {
         adopt_primary_key(change, at)?;
     }
     super::check::check_unused(&change.new, name)?;
     change.new.indexes[at].constraint = true;
+
+    // Rename the index if the constraint has another name.
     if change.new.indexes[at].name == *name {
         return Ok(());
     }
@@ -71,6 +77,8 @@ fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<u
     let fails =
         |state, problem: &str| Err(SqlError::new(state, format!("index \"{name}\" {problem}")));
     let unready = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+
+    // The index must belong to this table.
     let Some(at) = table.indexes.iter().position(|index| index.name == name) else {
         return match catalog.relation(table.database, &[], Some(&table.schema), name) {
             Some(_) => fails(unready, &format!("does not belong to table \"{}\"", table.name)),
@@ -78,14 +86,18 @@ fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<u
         };
     };
     let index = &table.indexes[at];
+
+    // The key of a constraint has the default collation, order and operator class.
     let is_special = |at: &usize| {
         index.options.tuning.collations.contains_key(at)
             || index.columns[*at].descending
             || index.columns[*at].nulls_first
-            || index.class(table, *at).is_some_and(|own| {
-                !own.is_default_of(index.key_type(table, index.declared_at(table, *at)))
+            || index.class(table, *at).is_some_and(|class| {
+                !class.is_default_of(index.key_type(table, index.declared_at(table, *at)))
             })
     };
+
+    // Only a valid unique index on plain columns, without a predicate or a constraint, qualifies.
     let message = if index.constraint {
         return fails(unready, "is already associated with a constraint");
     } else if index.options.build.is_some() {

@@ -20,6 +20,7 @@ pub(crate) async fn create_index(
     create: &CreateIndex,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // Lock the table against writers, unless the index is built online.
     let find = |catalog: &Catalog| {
         let table = indexed_table(create, catalog, context)?;
         // If the index exists, nothing is changed and no lock is needed. So this works after writes in the same
@@ -33,8 +34,11 @@ pub(crate) async fn create_index(
         let name = create.name.as_ref().map_or("", |name| &name.text);
         return names::skip_or_fail(context, names::exists_already(name), true);
     };
-    let (catalog, table) = (context.open.catalog().await?, &locked.value);
+    let catalog = context.open.catalog().await?;
+    let table = &locked.value;
     check_no_cursor(context, table, "CREATE INDEX")?;
+
+    // Describe the index, and choose a free name.
     let (columns, options) = super::index::describe(create, table, context)?;
     let has_entries = options.is_built();
     if !has_entries {
@@ -51,11 +55,15 @@ pub(crate) async fn create_index(
         .name
         .as_ref()
         .map_or_else(|| generated_name(create, table, &catalog), |name| name.text.clone());
+
+    // Add the index to the next version of the descriptor.
     let oid = context.new_number().await?;
     let mut new = (**table).clone();
     new.version += 1;
     let id = added_id(&new, oid);
-    let (unique, primary, constraint) = (create.unique, false, false);
+    let unique = create.unique;
+    let primary = false;
+    let constraint = false;
     new.indexes.push(IndexDescriptor {
         id,
         oid,
@@ -69,6 +77,8 @@ pub(crate) async fn create_index(
     super::collation::set_index_collations(&mut new, context)?;
     names::claim(context, &table.schema, &name, oid).await?;
     let at = new.indexes.len() - 1;
+
+    // Create the entries: later in a job for an online build, or else now, while writers are fenced.
     if !is_online {
         lock::fence(context, &locked).await?;
     }

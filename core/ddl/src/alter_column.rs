@@ -44,8 +44,8 @@ pub(crate) async fn alter(
             check_plain(change, &column, true)?;
             change.new.columns[ordinal].reset_default(&*change.context.open.catalog().await?);
         }
-        ColumnChange::Setting(own) => {
-            tuning::set_column(&mut change.new.columns[ordinal], own, change.context)?
+        ColumnChange::Setting(setting) => {
+            tuning::set_column(&mut change.new.columns[ordinal], setting, change.context)?
         }
         ColumnChange::NotNull => {
             if column.nullable {
@@ -80,6 +80,7 @@ pub(crate) async fn alter(
                 let problem = identity_problem(change, &column, state, "is not an");
                 return skip(change, problem, *if_exists);
             }
+            // The sequence of an identity column is removed with the identity.
             change.remove_sequences(ordinal, false).await?;
             let column = &mut change.new.columns[ordinal];
             (column.generated, column.default) = (None, None);
@@ -88,6 +89,7 @@ pub(crate) async fn alter(
             if !column.is_computed() {
                 return skip(change, not_computed(change, &column), *if_exists);
             }
+            // The stored values stay, and the column becomes a plain one.
             let column = &mut change.new.columns[ordinal];
             (column.generated, column.default) = (None, None);
         }
@@ -100,7 +102,7 @@ fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlE
         .new
         .indexes
         .iter()
-        .filter(|own| own.declared_keys(&change.new).any(|key| usize::from(key) == ordinal))
+        .filter(|index| index.declared_keys(&change.new).any(|key| usize::from(key) == ordinal))
     {
         let what = if index.is_declared_key() {
             "a primary key"
@@ -117,7 +119,8 @@ fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlE
 }
 
 fn not_computed(change: &TableChange<'_>, column: &ColumnDescriptor) -> SqlError {
-    let (name, table) = (&column.name, &change.new.name);
+    let name = &column.name;
+    let table = &change.new.name;
     let message =
         format!("column \"{name}\" of relation \"{table}\" is not a stored generated column");
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -134,7 +137,8 @@ fn identity_problem(
     state: shardforge_base::error::SqlState,
     verb: &str,
 ) -> SqlError {
-    let (name, table) = (&column.name, &change.new.name);
+    let name = &column.name;
+    let table = &change.new.name;
     let message = format!("column \"{name}\" of relation \"{table}\" {verb} identity column");
     SqlError::new(state, message)
 }
@@ -179,7 +183,8 @@ async fn add_identity(
     options: &SequenceOptions,
 ) -> Result<(), SqlError> {
     let column = change.new.columns[ordinal].clone();
-    let (name, table) = (&column.name, &change.new.name);
+    let name = &column.name;
+    let table = &change.new.name;
     let problem = match (&column.generated, column.nullable, &column.default) {
         (Some(Generated::Always | Generated::ByDefault), ..) => "is already an identity column",
         (_, true, _) => "must be declared NOT NULL before identity can be added",
@@ -221,6 +226,7 @@ async fn set_type(
     collation: Option<&ast::ObjectName>,
     using: Option<&ast::Expr>,
 ) -> Result<(), SqlError> {
+    // Check that the column can get the new type, and bind the expression that converts its values.
     let to = planned::data_type(name, change.context).await?;
     let before = Rc::new(change.new.clone());
     let column = &before.columns[ordinal];
@@ -236,6 +242,8 @@ async fn set_type(
         true => Expr::Const(Datum::Null, to.clone()), // computed again
         false => bind_conversion(&change.old.value, old, &to, rules, using, &facts)?,
     };
+
+    // The default must be castable to the new type.
     if let (false, Some(text)) = (column.is_computed(), &column.default) {
         bind_default(text, &to, &column.name, &facts).map_err(|_| {
             let message = format!(
@@ -246,6 +254,8 @@ async fn set_type(
             SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
         })?;
     }
+
+    // The sequence of an identity column gets the new type too.
     if column.generated.is_some() && !column.is_computed() {
         if !matches!(to, DataType::Int2 | DataType::Int4 | DataType::Int8) {
             let message = "identity column type must be smallint, integer, or bigint";
@@ -256,6 +266,8 @@ async fn set_type(
     }
     let is_plain = is_column(&value, old);
     let keeps_rules = rules == column.rules || rules == TypeRules::default();
+
+    // Change the descriptor of the column.
     change.new.columns[ordinal].rules = rules;
     if column.follows_domain(&facts.catalog) {
         change.new.columns[ordinal].reset_default(&facts.catalog);
@@ -266,12 +278,14 @@ async fn set_type(
     change.new.columns[ordinal].ty = to.clone();
     tuning::retype(&mut change.new.columns[ordinal], collation, change.context)?;
     // The order and the case of letters decide indexes and constraints.
-    let orders = [column, &change.new.columns[ordinal]].map(|own| {
-        let collation = own.tuning.collation.filter(|oid| *oid != DEFAULT_COLLATION);
+    let orders = [column, &change.new.columns[ordinal]].map(|descriptor| {
+        let collation = descriptor.tuning.collation.filter(|oid| *oid != DEFAULT_COLLATION);
         let has_default = change.context.facts.database.collation.is_some();
         let order = collation.filter(|oid| has_default || FIRST_LOCALE <= *oid);
         (order, facts.catalog.has_ascii_case(collation))
     });
+
+    // Rewrite and check the rows, unless their bytes, rules and order stay the same.
     if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules && orders[0] == orders[1]) {
         change.converts = true;
         change.values[ordinal] = value;
@@ -283,6 +297,8 @@ async fn set_type(
     if !(is_plain && keeps_rules && keeps_bytes(&column.ty, &to)) && before.parent.is_none() {
         change.converted.push(column.name.clone());
     }
+
+    // Check the foreign keys, and resolve the expressions and indexes that use the column again.
     check_references(change, column).await?;
     change.context.open.catalog().await?;
     resolve_users(change, &before, ordinal)?;
@@ -311,17 +327,20 @@ fn resolve_users(
     before: &Rc<TableDescriptor>,
     ordinal: usize,
 ) -> Result<(), SqlError> {
-    let (table, context) = (Rc::new(change.new.clone()), change.context);
+    let table = Rc::new(change.new.clone());
+    let context = change.context;
     let column = &mut change.new.columns[ordinal];
     for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
         check.expr = resolve_again(&check.expr, before, StoredKind::Check(&table), context)?.0;
     }
-    let statistics = change.new.tuning.statistics.iter_mut().filter(|own| own.reads(column.id));
-    for text in statistics.flat_map(|own| &mut own.expressions) {
+    let statistics =
+        change.new.tuning.statistics.iter_mut().filter(|object| object.reads(column.id));
+    for text in statistics.flat_map(|object| &mut object.expressions) {
         *text = resolve_again(text, before, StoredKind::Key(&table), context)?.0;
     }
-    if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
-        *own = resolve_again(own, before, StoredKind::Computed(&table, ordinal), context)?.0;
+    if let (true, Some(expression)) = (column.is_computed(), &mut column.default) {
+        *expression =
+            resolve_again(expression, before, StoredKind::Computed(&table, ordinal), context)?.0;
     }
     Ok(())
 }
@@ -332,9 +351,10 @@ async fn check_references(
     old: &ColumnDescriptor,
 ) -> Result<(), SqlError> {
     let id = old.id;
-    let (table, catalog) = (&change.new, change.context.open.catalog().await?);
-    let own = table.foreign_keys.iter().filter(|key| key.columns.contains(&id));
-    for key in own {
+    let table = &change.new;
+    let catalog = change.context.open.catalog().await?;
+    let outgoing_keys = table.foreign_keys.iter().filter(|key| key.columns.contains(&id));
+    for key in outgoing_keys {
         if let Some(parent) = catalog.table_by_oid(key.table) {
             let parent = if parent.oid == table.oid { table } else { &**parent };
             foreign_key::check_columns(table, parent, key)?;
@@ -346,7 +366,7 @@ async fn check_references(
             foreign_key::check_columns(other, table, key)?;
             super::collation::check_reference(table, key, &catalog)?;
         }
-        let rule = |own: &ColumnDescriptor| catalog.equality_rule(own.tuning.collation);
+        let rule = |column: &ColumnDescriptor| catalog.equality_rule(column.tuning.collation);
         if rule(old).is_some() && rule(old) != table.column_by_id(id).and_then(rule) {
             return Err(SqlError::unsupported(
                 "a change of the nondeterministic collation of a referenced column",

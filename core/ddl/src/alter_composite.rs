@@ -23,7 +23,7 @@ pub(crate) async fn alter(
         let Some(oid) = change_field(name, field, change, context).await? else { continue };
         let catalog = context.open.catalog().await?;
         for table in
-            catalog.tables(context.facts.database.oid).filter(|own| own.of_type == Some(oid))
+            catalog.tables(context.facts.database.oid).filter(|table| table.of_type == Some(oid))
         {
             if !cascade {
                 let message = format!(
@@ -64,8 +64,8 @@ async fn change_column(
             rename::rename_column(&mut change.new, &name.text, &to.text)?
         }
         AttributeChange::Retype((ty, collation)) => {
-            let (at, what) =
-                (change.ordinal(&name.text)?, ColumnChange::Type { ty, using: None, collation });
+            let at = change.ordinal(&name.text)?;
+            let what = ColumnChange::Type { ty, using: None, collation };
             change.recursion.note(&change.new.columns[at], &what);
             alter_column::alter(&mut change, at, &what).await?
         }
@@ -81,7 +81,8 @@ pub(crate) async fn change_field(
     context: &ExecContext,
 ) -> Result<Option<u32>, SqlError> {
     let locked = lock_type(name, context).await?;
-    let (oid, mut new) = (locked.value.definition.oid, (*locked.value).clone());
+    let oid = locked.value.definition.oid;
+    let mut new = (*locked.value).clone();
     let TypeDescriptor { shape: TypeShape::Composite(fields), field_rules: rules, gaps, .. } =
         &mut new
     else {
@@ -91,10 +92,12 @@ pub(crate) async fn change_field(
         ));
     };
     rules.resize(fields.len(), TypeRules::default());
-    let find = |field: &Name| fields.iter().position(|(own, _)| *own == field.text);
+    let find = |field: &Name| fields.iter().position(|(field_name, _)| *field_name == field.text);
     let about = |field: &Name| format!("column \"{field}\" of relation \"{}\"", name.name());
     let exists =
         |field: &Name| SqlError::new(sqlstate::DUPLICATE_COLUMN, about(field) + " already exists");
+
+    // Apply the change to the list of fields.
     match (change, find(field)) {
         (AttributeChange::Add(_), Some(_)) => return Err(exists(field)),
         (AttributeChange::Rename(to), Some(_)) if find(to).is_some() => return Err(exists(to)),
@@ -103,16 +106,17 @@ pub(crate) async fn change_field(
             return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
         }
         (AttributeChange::Add(ty), None) => {
-            let (ty, own) = domain::field_type(ty, context).await?;
+            let (ty, field_rules) = domain::field_type(ty, context).await?;
             fields.push((field.text.clone(), ty));
-            rules.push(own);
+            rules.push(field_rules);
         }
         (AttributeChange::Rename(to), Some(at)) => fields[at].0.clone_from(&to.text),
         (AttributeChange::Retype(ty), Some(at)) => {
             (fields[at].1, rules[at]) = domain::field_type(ty, context).await?
         }
         (AttributeChange::Drop(_), Some(at)) => {
-            let ((_, ty), _) = (fields.remove(at), rules.remove(at));
+            let (_, ty) = fields.remove(at);
+            let _ = rules.remove(at);
             super::comment::remove_field(context, oid, at).await?;
             if context.open.catalog().await?.is_stored_type(oid) {
                 gaps.add(at, &ty);
@@ -124,6 +128,8 @@ pub(crate) async fn change_field(
                 .map(|()| None);
         }
     }
+
+    // The new fields must not be too many, or contain the type itself.
     domain::check_count(fields)?;
     *rules = TypeRules::of_fields(rules.iter().copied());
     let catalog = context.open.catalog().await?;
@@ -144,39 +150,50 @@ pub(crate) async fn change_field(
 
 /// Fails with 0A000 if a stored text may depend on the fields of a type. Such a text has only their names.
 async fn check_texts(oid: u32, is_added: bool, context: &ExecContext) -> Result<(), SqlError> {
-    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
+    let catalog = context.open.catalog().await?;
+    let database = context.facts.database.oid;
+
+    // Refuse if the body of a routine reads the type.
     if let Some((_, user)) =
         super::routine_columns::users(ViewUse { oid, column: None }, context).await?.first()
     {
         return Err(refused(user));
     }
+
+    // Refuse if a view reads a column that contains the type. A new field does not affect such a view.
     let has_type = |used: &ViewUse| {
         let column = used.column.and_then(|id| catalog.table_by_oid(used.oid)?.column_by_id(id));
-        column.is_some_and(|own| row_type::contains(&own.ty, oid))
+        column.is_some_and(|column| row_type::contains(&column.ty, oid))
     };
     if let Some(view) =
-        catalog.queries(database).find(|own| !is_added && own.uses.iter().any(has_type))
+        catalog.queries(database).find(|view| !is_added && view.uses.iter().any(has_type))
     {
         return Err(refused(&format!("view {}", view.name)));
     }
+
+    // Collect the users of the type, and of each type that contains it.
     let roots = Vec::from_iter(
         row_type::types_with(&catalog, database, oid)
-            .map(|own| Object::Type(own.descriptor.definition.oid)),
+            .map(|user_type| Object::Type(user_type.descriptor.definition.oid)),
     );
     let mut all = Vec::from_iter(
         roots
             .iter()
-            .filter_map(|own| own.oid())
-            .flat_map(|own| depend::users(&catalog, database, own)),
+            .filter_map(|root| root.oid())
+            .flat_map(|type_oid| depend::users(&catalog, database, type_oid)),
     );
     // The users of a routine can have the type of its result.
     let routines =
-        Vec::from_iter(all.iter().copied().filter(|own| matches!(own, Object::Routine(_))));
-    all.extend(depend::targets(&catalog, database, &routines).iter().map(|own| own.object));
+        Vec::from_iter(all.iter().copied().filter(|object| matches!(object, Object::Routine(_))));
+    all.extend(depend::targets(&catalog, database, &routines).iter().map(|target| target.object));
+
+    // Fields, those types themselves and routines without a resolved body do not prevent the change.
     let user = all.into_iter().find(|user| match *user {
-        Object::Routine(own) => catalog.routine(own).is_some_and(|own| own.resolved.is_some()),
+        Object::Routine(routine_oid) => {
+            catalog.routine(routine_oid).is_some_and(|routine| routine.resolved.is_some())
+        }
         Object::Field(..) => false,
         _ => !roots.contains(user),
     });
-    user.map_or(Ok(()), |own| Err(refused(&depend::describe(context, &catalog, own))))
+    user.map_or(Ok(()), |user| Err(refused(&depend::describe(context, &catalog, user))))
 }

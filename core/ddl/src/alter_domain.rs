@@ -38,10 +38,15 @@ pub(crate) async fn alter(
     let TypeShape::Domain(old) = &locked.value.shape else {
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{name} is not a domain")));
     };
-    let (oid, mut new) = (locked.value.definition.oid, old.clone());
+
+    // Change the definition. `demand` is what the stored values must now satisfy.
+    let oid = locked.value.definition.oid;
+    let mut new = old.clone();
     let demand = apply(&mut new, &name.name().text, change, context).await?;
     let catalog = context.open.catalog().await?;
     let owner = Box::new(context.as_owner(&catalog, locked.value.owner));
+
+    // `Some(true)` marks a column that has the domain in a field or an element, `Some(false)` one of the domain.
     let usage = |column: &ColumnDescriptor| {
         is_in_field(&catalog, &column.ty, oid)
             .then_some(true)
@@ -49,8 +54,10 @@ pub(crate) async fn alter(
     };
     let tables = catalog
         .tables(context.facts.database.oid)
-        .filter(|own| own.columns.iter().any(|own| usage(own).is_some()));
-    for table in Vec::from_iter(tables.map(|own| own.oid)) {
+        .filter(|table| table.columns.iter().any(|column| usage(column).is_some()));
+
+    // Lock each table that uses the domain, verify its values, and give it a new version.
+    for table in Vec::from_iter(tables.map(|table| table.oid)) {
         let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
         let Some(table) = lock::bind(context, find).await? else { continue };
         let mut next =
@@ -62,6 +69,7 @@ pub(crate) async fn alter(
                 (Some(true), _) => return Err(in_use(name, &table.value, at)),
                 (Some(false), _) => verify(&table.value, at, &demand, &owner).await?,
             }
+            // A column without a default of its own follows the default of the domain.
             if column.rules.domain == Some(oid) && column.generated.is_none() {
                 if column.default == old.default && !column.repeats_default {
                     column.default.clone_from(&new.default);
@@ -127,10 +135,10 @@ fn in_use(name: &ObjectName, table: &TableDescriptor, at: usize) -> SqlError {
 fn is_in_field(catalog: &Catalog, ty: &DataType, wanted: u32) -> bool {
     match ty {
         DataType::Row(row) => {
-            row.rules.iter().any(|own| is_in_array(catalog, own.domain, wanted).is_some())
-                || row.types().any(|own| is_in_field(catalog, own, wanted))
+            row.rules.iter().any(|rules| is_in_array(catalog, rules.domain, wanted).is_some())
+                || row.types().any(|field_type| is_in_field(catalog, field_type, wanted))
         }
-        DataType::Range(own) => is_in_array(catalog, own.domain, wanted).is_some(),
+        DataType::Range(range) => is_in_array(catalog, range.domain, wanted).is_some(),
         DataType::Array(element) => is_in_field(catalog, element, wanted),
         _ => false, // has no fields
     }
@@ -141,12 +149,12 @@ fn is_in_array(catalog: &Catalog, mut domain: Option<u32>, wanted: u32) -> Optio
     let mut is_array = false;
     // A domain is based on an older one, so the chain ends.
     loop {
-        let own = &catalog.type_by_oid(domain?)?.descriptor;
-        is_array |= domain != Some(own.definition.oid);
-        if own.definition.oid == wanted {
+        let descriptor = &catalog.type_by_oid(domain?)?.descriptor;
+        is_array |= domain != Some(descriptor.definition.oid);
+        if descriptor.definition.oid == wanted {
             return Some(is_array);
         }
-        let TypeShape::Domain(inner) = &own.shape else { return None };
+        let TypeShape::Domain(inner) = &descriptor.shape else { return None };
         domain = inner.rules.domain;
     }
 }
@@ -157,17 +165,22 @@ async fn apply(
     change: &DomainChange,
     context: &ExecContext,
 ) -> Result<Demand, SqlError> {
+    // The constraints of a domain are bound as those of a table with one column.
     let collation = context.open.catalog().await?.domain_collation(domain.rules.domain);
     let table = Rc::new(TableDescriptor {
         checks: domain.checks.clone(),
         ..DomainDefinition::table_for(name, &domain.base, collation)
     });
     let find = |check: &Name| {
-        table.checks.iter().position(|own| own.name == check.text).ok_or_else(|| {
-            let message = format!("constraint \"{check}\" of domain \"{name}\" does not exist");
-            SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-        })
+        table.checks.iter().position(|stored_check| stored_check.name == check.text).ok_or_else(
+            || {
+                let message = format!("constraint \"{check}\" of domain \"{name}\" does not exist");
+                SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+            },
+        )
     };
+
+    // The new name of a constraint must be free.
     if let DomainChange::Add(Some(new), _) | DomainChange::Rename(_, new) = change
         && find(new).is_ok()
     {
@@ -186,10 +199,13 @@ async fn apply(
             return Ok(if *is_set { Demand::NotNull } else { Demand::Nothing });
         }
         DomainChange::Add(given, clause) => {
-            let chosen =
-                || names::choose_unless(name, "", "check", |own: &str| has_constraint(&table, own));
+            let chosen = || {
+                names::choose_unless(name, "", "check", |candidate: &str| {
+                    has_constraint(&table, candidate)
+                })
+            };
             let draft = CheckDraft::new(
-                Some(given.as_ref().map_or_else(chosen, |own| own.text.clone())),
+                Some(given.as_ref().map_or_else(chosen, |given_name| given_name.text.clone())),
                 clause,
                 0,
             );
@@ -206,6 +222,8 @@ async fn apply(
         DomainChange::Rename(check, to) => domain.checks[find(check)?].name.clone_from(&to.text),
         DomainChange::Validate(check) => validated = Some(find(check)?),
     }
+
+    // The caller checks the stored values against a constraint that becomes valid.
     let Some(at) = validated else { return Ok(Demand::Nothing) };
     domain.checks[at].valid = true;
     let facts = PlanFacts::of(context).await?;
@@ -222,7 +240,8 @@ async fn verify(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let access = TableAccess::new(Rc::clone(table));
-    let (mut rows, column) = (fill::Rows::new(&access), &table.columns[at].name);
+    let mut rows = fill::Rows::new(&access);
+    let column = &table.columns[at].name;
     while let Some(batch) = rows.next(context).await? {
         for found in batch {
             let row = access.decode_some(&found.row, &[at])?;

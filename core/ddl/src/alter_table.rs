@@ -20,11 +20,13 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 
 pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Result<(), SqlError> {
+    // ALTER TABLE also accepts sequences and indexes. Handle them first, and the attachment of partitions.
     if let [AlterTableAction::Owner(owner)] = alter.actions.as_slice()
         && let Some(Relation::Sequence(_)) =
             names::find(context, &*context.open.catalog().await?, &alter.name)?
     {
-        let (name, options) = (alter.name.clone(), SequenceOptions::default());
+        let name = alter.name.clone();
+        let options = SequenceOptions::default();
         let owner = Some(owner.clone());
         let alter = AlterSequence { name, if_exists: alter.if_exists, options, owner };
         return sequence::alter(&alter, context).await;
@@ -32,33 +34,35 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
     match (names::find(context, &*context.open.catalog().await?, &alter.name)?, &alter.actions[..])
     {
         (
-            Some(Relation::Sequence(own)),
+            Some(Relation::Sequence(sequence)),
             [AlterTableAction::Setting(TableSetting::Unlogged(is_on))],
-        ) => return sequence::set_unlogged(own.oid, *is_on, context).await,
-        (Some(own @ Relation::Index(..)), _) if alter.kind != ObjectKind::Sequence => {
-            return Box::pin(tuning::alter_index(alter, own.oid(), context)).await;
+        ) => return sequence::set_unlogged(sequence.oid, *is_on, context).await,
+        (Some(index @ Relation::Index(..)), _) if alter.kind != ObjectKind::Sequence => {
+            return Box::pin(tuning::alter_index(alter, index.oid(), context)).await;
         }
-        (Some(own), _)
+        (Some(relation), _)
             if matches!(alter.kind, ObjectKind::Index | ObjectKind::Sequence)
-                && names::kind_of(own) != drop::word(alter.kind) =>
+                && names::kind_of(relation) != drop::word(alter.kind) =>
         {
             let kind = if alter.kind == ObjectKind::Index { "an index" } else { "a sequence" };
             return Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not {kind}", own.name()),
+                format!("\"{}\" is not {kind}", relation.name()),
             ));
         }
         (None, _) if alter.if_exists => {}
-        (_, [own @ (AlterTableAction::Attach(..) | AlterTableAction::Detach { .. })]) => {
-            return Box::pin(super::partition::alter(&alter.name, own, context)).await;
+        (_, [action @ (AlterTableAction::Attach(..) | AlterTableAction::Detach { .. })]) => {
+            return Box::pin(super::partition::alter(&alter.name, action, context)).await;
         }
-        (Some(Relation::Table(own)), actions)
-            if super::trigger::switches_nothing(actions, own, &*context.catalog()?) =>
+        (Some(Relation::Table(table)), actions)
+            if super::trigger::switches_nothing(actions, table, &*context.catalog()?) =>
         {
-            return check_no_cursor(context, own, "ALTER TABLE");
+            return check_no_cursor(context, table, "ALTER TABLE");
         }
         _ => {} // a table
     }
+
+    // SET SCHEMA and an online validation take their locks themselves.
     if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {
         return set_schema(alter, to, context).await;
     }
@@ -67,6 +71,8 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
     {
         return Ok(());
     }
+
+    // Lock the table, and apply all other actions as one change.
     let find = |catalog: &Catalog| match alter.if_exists {
         true => names::find_table(context, catalog, &alter.name),
         false => names::table(context, catalog, &alter.name).map(Some),
@@ -119,7 +125,9 @@ async fn set_schema(alter: &AlterTable, to: &Name, context: &ExecContext) -> Res
     if found.schema() == to.text {
         return Ok(());
     }
-    if matches!(found, Relation::Sequence(own) if own.owned_by.is_some()) {
+
+    // An owned sequence moves only with its table. Temporary schemas allow no move.
+    if matches!(found, Relation::Sequence(sequence) if sequence.owned_by.is_some()) {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "cannot move an owned sequence into another schema",
@@ -133,6 +141,8 @@ async fn set_schema(alter: &AlterTable, to: &Name, context: &ExecContext) -> Res
             "cannot move objects into or out of temporary schemas",
         ));
     }
+
+    // Move the relation, and then the sequences that its columns own.
     names::hold_schema(context, &to.text).await?;
     names::set_schema(context, found.oid(), &to.text).await?;
     if let Relation::Table(table) = found {
@@ -187,6 +197,8 @@ fn pass(action: &AlterTableAction) -> u8 {
 
 async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Result<(), SqlError> {
     let context = change.context;
+
+    // A typed table must stay consistent with its type, and a child with its parents.
     typed_table::check_action(&change.new, action)?;
     inheritance::check_action(
         &change.new,
@@ -219,8 +231,8 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
             drop_constraint(change, name, *if_exists, *cascade).await
         }
         AlterTableAction::ValidateConstraint(name) => validate(change, name),
-        AlterTableAction::RowSecurity(own) => {
-            super::policy::switch(&change.new, own, context).await
+        AlterTableAction::RowSecurity(policy_change) => {
+            super::policy::switch(&change.new, policy_change, context).await
         }
         // The table was created after the statement had begun.
         AlterTableAction::Attach(..) | AlterTableAction::Detach { .. } => {
@@ -245,7 +257,9 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
         AlterTableAction::ResetOptions(options) => {
             parameters::reset(&mut change.new.tuning.parameters, options)
         }
-        AlterTableAction::Setting(own) => tuning::set_table(&mut change.new, own, context).await,
+        AlterTableAction::Setting(setting) => {
+            tuning::set_table(&mut change.new, setting, context).await
+        }
         AlterTableAction::OfType(name) => {
             typed_table::alter(&mut change.new, name.as_ref(), context).await
         }
@@ -335,7 +349,8 @@ pub(crate) async fn drop_column(
     let ordinal = change.ordinal(&name.text)?;
     change.recursion.cascade |= cascade;
     let mut others = change.computed_from(ordinal).await?;
-    let (mut views, mut routines) = (Vec::new(), std::collections::BTreeMap::new());
+    let mut views = Vec::new();
+    let mut routines = std::collections::BTreeMap::new();
     for at in others.iter().chain([&ordinal]) {
         views.extend(change.views_of(*at).await?);
         routines.extend(change.routines_of(*at).await?);
@@ -357,11 +372,14 @@ pub(crate) async fn drop_column(
             || !table.foreign_keys[*at].columns.contains(&change.new.columns[ordinal].id)
     });
     names.extend(keys.iter().map(foreign_key::shown));
-    let triggers =
-        change.new.triggers.iter().filter(|own| own.uses.contains(&change.new.columns[ordinal].id));
-    names.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
+    let triggers = change
+        .new
+        .triggers
+        .iter()
+        .filter(|trigger| trigger.uses.contains(&change.new.columns[ordinal].id));
+    names.extend(triggers.map(|trigger| format!("trigger {} on table {table}", trigger.name)));
     report_dependents(change, name, &names, cascade)?;
-    for oid in routines.into_keys().chain(views.iter().map(|own| own.oid)) {
+    for oid in routines.into_keys().chain(views.iter().map(|view| view.oid)) {
         drop::cascade_to(change.context, oid).await?;
     }
     change.remove_references(&keys).await?;
@@ -445,17 +463,21 @@ pub(crate) async fn drop_key(
 ) -> Result<(), SqlError> {
     change.recursion.cascade |= cascade;
     let name = change.new.indexes[at].name.clone();
-    let (oid, catalog) = (change.new.indexes[at].oid, change.context.open.catalog().await?);
+    let oid = change.new.indexes[at].oid;
+    let catalog = change.context.open.catalog().await?;
     let keys = change.references_to(None, Some(oid)).await?;
     let views = catalog.queries(change.new.database);
     let views = views.filter(|view| names::is_used_by(view, oid));
     let routines = catalog.routines(change.new.database);
-    let routines = routines.filter(|own| own.uses().into_iter().any(|used| used == oid));
-    let routines = routines.map(|own| {
-        (own.oid, depend::describe(change.context, &catalog, depend::Object::Routine(own.oid)))
+    let routines = routines.filter(|routine| routine.uses().into_iter().any(|used| used == oid));
+    let routines = routines.map(|routine| {
+        (
+            routine.oid,
+            depend::describe(change.context, &catalog, depend::Object::Routine(routine.oid)),
+        )
     });
     let users =
-        Vec::from_iter(views.map(|own| (own.oid, format!("view {}", own.name))).chain(routines));
+        Vec::from_iter(views.map(|view| (view.oid, format!("view {}", view.name))).chain(routines));
     let what = format!("constraint {name} on table {}", change.new.name);
     let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
     let of_users = users.iter().map(|(_, shown)| (shown.clone(), what.clone()));

@@ -21,6 +21,8 @@ pub(crate) async fn run(statement: &Statement, context: &ExecContext) -> Result<
     let Some((name, kind @ (ObjectKind::Table | ObjectKind::View))) = subject(statement) else {
         return Ok(false);
     };
+
+    // Lock the relation only if it is a view.
     let find = |catalog: &Catalog| match names::find(context, catalog, name) {
         Ok(Some(Relation::View(view))) => Ok(Some(view.clone())),
         Ok(Some(_)) if kind == ObjectKind::View => Err(SqlError::new(
@@ -33,7 +35,10 @@ pub(crate) async fn run(statement: &Statement, context: &ExecContext) -> Result<
         return Ok(false);
     }
     let locked = lock::bind(context, find).await?.ok_or_else(|| names::undefined(name))?;
-    let (old, mut new) = (&locked.value, (*locked.value).clone());
+
+    // Apply the statement to a copy of the descriptor.
+    let old = &locked.value;
+    let mut new = (*locked.value).clone();
     match statement {
         Statement::AlterTable(alter) => {
             for action in &alter.actions {
@@ -51,9 +56,13 @@ pub(crate) async fn run(statement: &Statement, context: &ExecContext) -> Result<
             }
             RenamedPart::Constraint(_) => return Err(only_for_tables(&new)),
         },
-        Statement::Object(own) => change_triggers(&mut new, own, context).await?,
+        Statement::Object(object_statement) => {
+            change_triggers(&mut new, object_statement, context).await?
+        }
         _ => unreachable!("no other statement has a subject"),
     }
+
+    // A view with another name or schema claims the new name and releases the old one.
     if (&new.schema, &new.name) != (&old.schema, &old.name) {
         names::check_no_type(context, &*context.open.catalog().await?, &new.schema, &new.name)?;
         names::claim(context, &new.schema, &new.name, new.oid).await?;
@@ -66,9 +75,9 @@ pub(crate) async fn run(statement: &Statement, context: &ExecContext) -> Result<
 /// Returns the relation that a statement changes, and the kind that the statement names.
 fn subject(statement: &Statement) -> Option<(&ObjectName, ObjectKind)> {
     match statement {
-        Statement::AlterTable(own) => Some((&own.name, own.kind)),
-        Statement::Rename(own) => Some((&own.name, own.kind)),
-        Statement::Object(own) => match &**own {
+        Statement::AlterTable(alter) => Some((&alter.name, alter.kind)),
+        Statement::Rename(rename) => Some((&rename.name, rename.kind)),
+        Statement::Object(object_statement) => match &**object_statement {
             ObjectStatement::CreateTrigger(create) => Some((&create.table, ObjectKind::Table)),
             ObjectStatement::DropTrigger(_, table, _)
             | ObjectStatement::RenameTrigger(_, table, _) => Some((table, ObjectKind::Table)),
@@ -97,9 +106,10 @@ async fn apply(
             view.schema.clone_from(&to.text);
         }
         AlterTableAction::Options(all) if !all.is_empty() => view::set_options(view, all, context)?,
-        AlterTableAction::ResetOptions(all) => {
-            view.settings.options.retain(|(name, _)| all.iter().all(|own| own.name.text != *name))
-        }
+        AlterTableAction::ResetOptions(all) => view
+            .settings
+            .options
+            .retain(|(name, _)| all.iter().all(|option| option.name.text != *name)),
         AlterTableAction::AlterColumn { name, change: ColumnChange::Default(source) } => {
             let at = position(view, name)?;
             let (stored, _) = definition::resolve(
@@ -126,7 +136,7 @@ async fn apply(
 }
 
 fn position(view: &ViewDescriptor, name: &Name) -> Result<usize, SqlError> {
-    view.columns.iter().position(|own| own.name == name.text).ok_or_else(|| {
+    view.columns.iter().position(|column| column.name == name.text).ok_or_else(|| {
         let message = format!("column \"{name}\" of relation \"{}\" does not exist", view.name);
         SqlError::new(sqlstate::UNDEFINED_COLUMN, message)
     })
@@ -142,6 +152,7 @@ async fn change_triggers(
     statement: &ObjectStatement,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // The functions for triggers take a table, so apply them to the view in that form.
     let mut table = view.as_table();
     match statement {
         ObjectStatement::CreateTrigger(create) => {
@@ -159,8 +170,8 @@ async fn change_triggers(
             let condition = create
                 .condition
                 .as_ref()
-                .map(|own| definition::resolve(own, StoredKind::Trigger(&shared), context));
-            let condition = condition.transpose()?.map(|own| own.0);
+                .map(|source| definition::resolve(source, StoredKind::Trigger(&shared), context));
+            let condition = condition.transpose()?.map(|defined| defined.0);
             let new = TriggerDescriptor {
                 oid: context.new_number().await?,
                 name: create.name.text.clone(),
@@ -186,6 +197,8 @@ async fn change_triggers(
         },
         _ => unreachable!("no other statement has a subject"),
     }
+
+    // Copy the changed triggers back to the view.
     view.settings.triggers = table.triggers;
     Ok(())
 }
@@ -210,7 +223,11 @@ fn check_trigger(create: &CreateTrigger, view: &str) -> Result<(), SqlError> {
         (true, false) => refused("must be FOR EACH ROW"),
         (true, _) if create.condition.is_some() => refused("cannot have WHEN conditions"),
         (true, _) if !create.columns.is_empty() => refused("cannot have column lists"),
-        _ if create.condition.iter().any(|own| !own.expr.column_references().is_empty()) => {
+        _ if create
+            .condition
+            .iter()
+            .any(|condition| !condition.expr.column_references().is_empty()) =>
+        {
             Err(SqlError::new(
                 sqlstate::INVALID_OBJECT_DEFINITION,
                 "statement trigger's WHEN condition cannot reference column values",
@@ -234,7 +251,7 @@ pub(crate) async fn remove_part(
     };
     let mut new = (*locked.value).clone();
     new.settings.defaults.retain(|at, _| part != Object::Default(oid, *at as u16));
-    new.settings.triggers.retain(|own| part != Object::Part(oid, own.oid));
+    new.settings.triggers.retain(|trigger| part != Object::Part(oid, trigger.oid));
     replace(&locked, &new, context).await?;
     Ok(())
 }
@@ -245,8 +262,8 @@ async fn replace(
     new: &ViewDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let mut lost = Vec::from_iter(old.value.settings.triggers.iter().map(|own| own.oid));
-    lost.retain(|oid| new.settings.triggers.iter().all(|own| own.oid != *oid));
+    let mut lost = Vec::from_iter(old.value.settings.triggers.iter().map(|trigger| trigger.oid));
+    lost.retain(|oid| new.settings.triggers.iter().all(|trigger| trigger.oid != *oid));
     super::comment::remove_on_each(context, lost).await?;
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();

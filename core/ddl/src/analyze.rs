@@ -46,9 +46,10 @@ async fn collect(
     catalog: &Catalog,
     table: &Rc<TableDescriptor>,
 ) -> Result<TableStatistics, SqlError> {
+    // Sample the rows. A worker processes one block while the next one is read.
     let access = TableAccess::new(Rc::clone(table));
-    let (mut span, mut sampling) =
-        (access.span(IndexId(0)), services.compute(|| Ok(RowSample::default())));
+    let mut span = access.span(IndexId(0));
+    let mut sampling = services.compute(|| Ok(RowSample::default()));
     while !span.is_empty() {
         let block =
             txn.read_block(access.rows(), span.clone(), VECTOR_ROWS, CommandNumber::NEWEST).await?;
@@ -59,6 +60,8 @@ async fn collect(
             Ok(sample)
         });
     }
+
+    // Compute the statistics of each column and of each indexed expression from the sample.
     let shared = Arc::new((sampling.await?, access.decoder));
     let mut statistics = shared.0.totals(table.oid, &shared.1);
     for (ordinal, column) in table.columns.iter().cloned().enumerate() {
@@ -75,6 +78,8 @@ async fn collect(
             services.compute(move || Ok(shared.0.expression(&shared.1, &expr, (id, &ty)))).await?,
         );
     }
+
+    // An owner above its quota gets no lists of common values and no histograms.
     if exceeds_quota(services, catalog, table.owner, &statistics) {
         for column in &mut statistics.columns {
             (column.common, column.bounds) = Default::default();
@@ -110,8 +115,8 @@ fn indexed_expressions(
     catalog: &Catalog,
     table: &Rc<TableDescriptor>,
 ) -> BTreeMap<(u16, u32), (Expr, DataType)> {
-    let (scope, mut all) =
-        (CatalogScope { catalog, database: table.database, path: &[] }, BTreeMap::new());
+    let scope = CatalogScope { catalog, database: table.database, path: &[] };
+    let mut all = BTreeMap::new();
     for index in &table.indexes {
         let options = &index.options;
         if options.has_entries()
@@ -140,12 +145,16 @@ pub(crate) async fn permitted(
     verb: &str,
     context: &ExecContext,
 ) -> Result<Vec<u32>, SqlError> {
-    let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
-    let (mut tables, mut named) = (Vec::new(), BTreeSet::new());
+    let catalog = context.open.catalog().await?;
+    let database = &context.facts.database;
+    let mut tables = Vec::new();
+    let mut named = BTreeSet::new();
     // A system view has no stored rows to maintain.
     let is_system_view = |name: &ObjectName| {
         pg_catalog::named_view(pg_catalog::scope(context, &catalog), name).is_some()
     };
+
+    // Collect the named tables with their partitions.
     for (name, columns) in statement.tables.iter().filter(|(name, _)| !is_system_view(name)) {
         let table = super::table(context, &catalog, name).map_err(SqlError::without_position)?;
         // Statistics of single columns are part of the table's.
@@ -168,7 +177,10 @@ pub(crate) async fn permitted(
     if statement.tables.is_empty() && statement.analyze {
         tables.extend(catalog.tables(database.oid).cloned());
     }
-    let (authority, mut oids) = (context.authority(&catalog), Vec::new());
+
+    // Skip the tables that the role may not maintain, the locked ones with SKIP LOCKED, and those without storage.
+    let authority = context.authority(&catalog);
+    let mut oids = Vec::new();
     for table in tables {
         if !authority.is_superuser()
             && ![table.owner, database.owner]
@@ -216,8 +228,8 @@ pub(crate) async fn analyze(tables: Vec<u32>, context: &ExecContext) -> Result<(
             save_statistics(&statistics, &context.open.txn).await?;
         }
         // The analysis has seen the changes of this transaction, so its commit must not add them again.
-        let (known, mut changed) =
-            (&context.services.common.statistics, context.open.changed_rows.borrow_mut());
+        let known = &context.services.common.statistics;
+        let mut changed = context.open.changed_rows.borrow_mut();
         if let Some(at) = changed.iter().position(|(oid, _)| *oid == table.oid) {
             known.count(table.oid, changed.remove(at).1);
         }
@@ -268,7 +280,8 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
 async fn synchronize(services: &Services) -> Result<(), SqlError> {
     let txn = begin(services, true).await?;
     load_statistics(&services.common.statistics, &txn).await?;
-    let (catalog, at) = (services.catalog.of(&txn).await?, txn.read_timestamp());
+    let catalog = services.catalog.of(&txn).await?;
+    let at = txn.read_timestamp();
     txn.commit().await?;
     services.adopt_overrides(&catalog);
     services.common.columns.lock().retain(|(table, ..)| catalog.table_of_rows(table).is_some());

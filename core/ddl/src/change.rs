@@ -75,7 +75,8 @@ impl<'a> TableChange<'a> {
         let new = (*old.value).clone();
         let values = (0..new.columns.len()).map(Expr::Column).collect();
         let (not_null, checks, indexes, taken) = Default::default();
-        let (converts, moves) = (false, false);
+        let converts = false;
+        let moves = false;
         let (references, validated) = Default::default();
         Self {
             context,
@@ -108,7 +109,8 @@ impl<'a> TableChange<'a> {
     pub(crate) async fn extend(&mut self, draft: Draft<'_>) -> Result<(), SqlError> {
         let Draft { table, sequences, keys, references, .. } = draft;
         self.references.extend(references);
-        let (columns, checks) = (self.new.columns.len(), self.new.checks.len());
+        let columns = self.new.columns.len();
+        let checks = self.new.checks.len();
         self.new = table;
         for sequence in &sequences {
             super::sequence::write(self.context, sequence).await?;
@@ -177,7 +179,8 @@ impl<'a> TableChange<'a> {
         primary: bool,
         options: IndexOptions,
     ) -> Result<u32, SqlError> {
-        let (context, table) = (self.context, &mut self.new);
+        let context = self.context;
+        let table = &mut self.new;
         if primary && table.declared_key().is_some() {
             return Err(second_primary_key(table));
         }
@@ -228,7 +231,8 @@ impl<'a> TableChange<'a> {
                 .add_key(None, index.columns.clone(), index.is_declared_key(), options)
                 .await;
         }
-        let (context, table) = (self.context, &mut self.new);
+        let context = self.context;
+        let table = &mut self.new;
         let words =
             super::index::key_words(table, index.columns.iter().map(|key| key.column), &options);
         let name = names::choose(
@@ -258,7 +262,7 @@ impl<'a> TableChange<'a> {
         if !table
             .partitioning
             .iter()
-            .flat_map(|own| own.key.ordinals(table))
+            .flat_map(|partitioning| partitioning.key.ordinals(table))
             .any(|at| at == ordinal)
         {
             return Ok(());
@@ -323,7 +327,7 @@ impl<'a> TableChange<'a> {
             let key = &table.foreign_keys[*at];
             // The statement may have removed a foreign key of the table itself.
             let exists = table.oid != self.new.oid
-                || self.new.foreign_keys.iter().any(|own| own.oid == key.oid);
+                || self.new.foreign_keys.iter().any(|new_key| new_key.oid == key.oid);
             let names = column.is_some_and(|column| key.referenced.contains(&column));
             exists && (names || index == Some(key.index))
         });
@@ -349,14 +353,19 @@ impl<'a> TableChange<'a> {
         ordinal: usize,
         cascade: bool,
     ) -> Result<(), SqlError> {
-        let (context, table, database) = (self.context, self.new.oid, self.new.database);
-        let (id, catalog) = (self.new.columns[ordinal].id, context.open.catalog().await?);
+        let context = self.context;
+        let table = self.new.oid;
+        let database = self.new.database;
+        let id = self.new.columns[ordinal].id;
+        let catalog = context.open.catalog().await?;
         let is_dropped_below =
             !self.recursion.only && self.new.columns[ordinal].generated.is_none();
         for sequence in owned_sequences(&catalog, table, id) {
+            // Wait for the new definitions that name the sequence, so that all its users are visible.
             drop::exclude_references(context, &[sequence.oid]).await?;
             lock::see_dependents(context).await?;
             let name = self.new.columns[ordinal].name.clone();
+            // Finds the users outside this table, except the defaults that children lose together with the column.
             let others = |catalog: &Catalog| {
                 let mut copies = super::inheritance::lost_defaults(table, &name, catalog);
                 copies.retain(|_| is_dropped_below);
@@ -364,10 +373,15 @@ impl<'a> TableChange<'a> {
                 users.retain(|user| user.table() != Some(table) && !copies.contains(user));
                 users
             };
+            // Skip a sequence that the column no longer owns after the wait.
             let now = context.open.catalog().await?;
-            if owned_sequences(&now, table, id).into_iter().all(|own| own.oid != sequence.oid) {
+            if owned_sequences(&now, table, id)
+                .into_iter()
+                .all(|owned_sequence| owned_sequence.oid != sequence.oid)
+            {
                 continue;
             }
+            // Without CASCADE, any user prevents the removal.
             let mut users = self.remove_uses(sequence.oid, id);
             users
                 .extend(others(&now).into_iter().map(|user| depend::describe(context, &now, user)));
@@ -378,6 +392,7 @@ impl<'a> TableChange<'a> {
                     users.into_iter().map(|user| (user, format!("sequence {}", sequence.name)));
                 return Err(foreign_key::depended_on(&what, users));
             }
+            // Drop the users, and then the sequence.
             for user in users {
                 super::alter_table::notice(context, format!("drop cascades to {user}"));
             }
@@ -397,7 +412,8 @@ impl<'a> TableChange<'a> {
         let new = &mut self.new;
         let parts: Vec<u32> =
             new.parts().filter(|(.., uses)| uses.contains(&oid)).map(|part| part.0).collect();
-        let (table, mut removed) = (&new.name, Vec::new());
+        let table = &new.name;
+        let mut removed = Vec::new();
         for column in
             new.columns.iter_mut().filter(|column| column.id != except && !column.is_computed())
         {
@@ -405,16 +421,19 @@ impl<'a> TableChange<'a> {
                 removed.push(format!("default value for column {} of table {table}", column.name));
             }
         }
-        let checks = new.checks.extract_if(.., |own| parts.contains(&own.oid));
-        removed.extend(checks.map(|own| format!("constraint {} on table {table}", own.name)));
-        let triggers = new.triggers.extract_if(.., |own| parts.contains(&own.oid));
-        removed.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
+        let checks = new.checks.extract_if(.., |check| parts.contains(&check.oid));
+        removed.extend(checks.map(|check| format!("constraint {} on table {table}", check.name)));
+        let triggers = new.triggers.extract_if(.., |trigger| parts.contains(&trigger.oid));
+        removed
+            .extend(triggers.map(|trigger| format!("trigger {} on table {table}", trigger.name)));
         removed
     }
 
     /// Removes a column with its constraints and indexes.
     pub(crate) async fn remove_column(&mut self, ordinal: usize) -> Result<(), SqlError> {
         self.check_no_partition_key(ordinal, "drop")?;
+
+        // Remove the indexes that use the column.
         while let Some(at) = self
             .new
             .indexes
@@ -423,20 +442,24 @@ impl<'a> TableChange<'a> {
         {
             self.remove_index(at).await?;
         }
+
+        // Remove the column, and the statistics and constraints that use it.
         let column = self.new.columns.remove(ordinal);
         self.values.remove(ordinal);
         self.not_null.remove(&column.id);
-        self.new.tuning.statistics.retain(|own| !own.reads(column.id));
+        self.new.tuning.statistics.retain(|statistics| !statistics.reads(column.id));
         self.new.inheritance.columns.remove(&column.id);
         self.new.checks.retain(|check| !check.columns.contains(&column.id));
         self.new.foreign_keys.retain(|key| !key.columns.contains(&column.id));
+
+        // The later columns move up by one position in all keys.
         let later = |at: &mut u16| *at -= u16::from(ordinal < usize::from(*at));
         self.new.shard_key.iter_mut().for_each(later);
         let keys = self
             .new
             .indexes
             .iter_mut()
-            .chain(self.new.partitioning.iter_mut().map(|own| &mut own.key))
+            .chain(self.new.partitioning.iter_mut().map(|partitioning| &mut partitioning.key))
             .flat_map(|index| &mut index.columns);
         keys.filter(|key| key.column < FIRST_EXPRESSION).for_each(|key| later(&mut key.column));
         self.new.triggers.retain(|trigger| !trigger.uses.contains(&column.id));
@@ -453,7 +476,8 @@ impl<'a> TableChange<'a> {
 
     /// Performs all changes, the new foreign keys last.
     pub(crate) async fn finish(mut self) -> Result<(), SqlError> {
-        let (context, oid) = (self.context, self.new.oid);
+        let context = self.context;
+        let oid = self.new.oid;
         let references = std::mem::take(&mut self.references);
         let validated = std::mem::take(&mut self.validated);
         let converted = std::mem::take(&mut self.converted);
@@ -477,6 +501,7 @@ impl<'a> TableChange<'a> {
 
     /// Checks and converts the rows, and writes the new descriptor.
     async fn write(mut self) -> Result<(), SqlError> {
+        // With ONLY or without children, no action is repeated for other tables.
         if self.recursion.only || self.context.open.catalog().await?.children(&self.new).is_empty()
         {
             self.recursion.altered.clear();
@@ -498,6 +523,8 @@ impl<'a> TableChange<'a> {
         {
             names::hold_type(context, column.user_type()).await?;
         }
+
+        // Fence the writers with the old descriptor, unless they can continue safely.
         let rewrites = self.converts || self.moves;
         if rewrites {
             settle_table(self.new.oid, context).await?;
@@ -509,9 +536,11 @@ impl<'a> TableChange<'a> {
             context.open.note_fence(&self.old);
         }
         self.new.version += 1;
+
+        // A rewritten table gets a new id, and so new storage.
         if rewrites {
             store_under_key(&mut self.new);
-            self.new.indexes.iter_mut().for_each(|own| own.options.collation.renew());
+            self.new.indexes.iter_mut().for_each(|index| index.options.collation.renew());
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
             context.moved_keys.borrow_mut().push((self.new.oid, None));
@@ -520,6 +549,8 @@ impl<'a> TableChange<'a> {
             // All rows of the new storage have all columns.
             self.new.columns.iter_mut().for_each(|column| column.missing = None);
         }
+
+        // Read the rows to convert them, to check the new constraints and to fill the new indexes.
         let table = &self.new;
         let columns = table.columns.iter().enumerate();
         let checks = table.checks.iter().enumerate();
@@ -559,20 +590,20 @@ pub(crate) fn owned_sequences(
 ) -> Vec<Rc<SequenceDescriptor>> {
     catalog
         .sequences_of(table)
-        .filter(|own| own.owned_by == Some((table, column)))
+        .filter(|sequence| sequence.owned_by == Some((table, column)))
         .cloned()
         .collect()
 }
 
 /// Lets a table that is rewritten anyway store its rows under a primary key that is a secondary index so far.
 fn store_under_key(table: &mut TableDescriptor) {
-    let Some(at) = table.indexes.iter().position(|own| {
-        own.options.is_adopted_key && own.unique && own.options.collation.rules.is_empty()
+    let Some(at) = table.indexes.iter().position(|index| {
+        index.options.is_adopted_key && index.unique && index.options.collation.rules.is_empty()
     }) else {
         return;
     };
     // REINDEX exchanges the entries of two secondary indexes.
-    if table.indexes.iter().any(|own| own.options.build.is_some()) {
+    if table.indexes.iter().any(|index| index.options.build.is_some()) {
         return;
     }
     let mut key = IndexDescriptor { id: IndexId(0), primary: true, ..table.indexes.remove(at) };

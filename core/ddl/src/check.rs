@@ -33,7 +33,8 @@ impl CheckDraft {
         table: &TableDescriptor,
         context: &ExecContext,
     ) -> Result<CheckDescriptor, SqlError> {
-        let (shared, catalog) = (Rc::new(table.clone()), context.catalog()?);
+        let shared = Rc::new(table.clone());
+        let catalog = context.catalog()?;
         let kind = StoredKind::Check(&shared);
         let (expr, (bound, _)) = definition::resolve(&self.clause.condition, kind, context)?;
         let ordinals = used_columns(&bound);

@@ -49,11 +49,11 @@ fn check_options(options: &[LinguisticOption]) -> Result<(), SqlError> {
                 format!("collation attribute \"{key}\" not recognized"),
             )
             .at(key.position));
-        } else if options[..at].iter().any(|own| own.0.text == key.text) {
+        } else if options[..at].iter().any(|earlier_option| earlier_option.0.text == key.text) {
             return Err(conflict().at(key.position));
         }
     }
-    let has = |key: &str| options.iter().any(|own| own.0.text == key);
+    let has = |key: &str| options.iter().any(|option| option.0.text == key);
     if has("locale") && (has("lc_collate") || has("lc_ctype")) {
         Err(conflict().detail("LOCALE cannot be specified together with LC_COLLATE or LC_CTYPE."))
     } else if has("from") && 1 < options.len() {
@@ -73,6 +73,8 @@ pub(crate) fn define(
 ) -> Result<CollationDefinition, SqlError> {
     let invalid = |message: &str| SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message);
     check_options(options)?;
+
+    // FROM copies an existing collation.
     if let Some(name) = value(options, "from")? {
         let facts = PlanFacts::held(context)?;
         let oid = named_collation(name, &DataType::Text, &facts)?;
@@ -80,11 +82,13 @@ pub(crate) fn define(
             .catalog
             .collation(oid)
             .filter(|_| oid != DEFAULT_COLLATION)
-            .map(|own| own.1.clone());
+            .map(|collation| collation.1.clone());
         return found.ok_or_else(|| invalid("collation \"default\" cannot be copied"));
     }
+
+    // Otherwise, read the provider and the locales from the options.
     let is_icu = match value(options, "provider")?
-        .map(|own| own.to_string().to_ascii_lowercase())
+        .map(|provider| provider.to_string().to_ascii_lowercase())
         .as_deref()
     {
         None | Some("libc") => false,
@@ -98,8 +102,10 @@ pub(crate) fn define(
             .map(ObjectName::to_string)
             .ok_or_else(|| invalid(&format!("parameter \"{key}\" must be specified")))
     };
-    let (locales, is_deterministic) =
-        ([locale("lc_collate")?, locale("lc_ctype")?], flag(options, "deterministic")?);
+    let locales = [locale("lc_collate")?, locale("lc_ctype")?];
+    let is_deterministic = flag(options, "deterministic")?;
+
+    // Derive the language tag. Only ICU has nondeterministic collations.
     let of_library = |locale: &str| {
         library_tag(locale).ok_or_else(|| {
             let message =
@@ -175,7 +181,7 @@ pub(crate) fn compares_as_columns(
     index.options.tuning.collations.iter().all(|(at, oid)| {
         let column = table.columns.get(usize::from(index.columns[*at].column));
         catalog.equality_rule(Some(*oid))
-            == catalog.equality_rule(column.and_then(|own| own.tuning.collation))
+            == catalog.equality_rule(column.and_then(|column| column.tuning.collation))
     })
 }
 
@@ -188,7 +194,7 @@ pub(crate) fn check_reference(
     if parent
         .indexes
         .iter()
-        .any(|own| own.oid == key.index && !compares_as_columns(parent, own, catalog))
+        .any(|index| index.oid == key.index && !compares_as_columns(parent, index, catalog))
     {
         Err(nondeterministic("a referenced index whose column has another collation"))
     } else {
@@ -204,14 +210,14 @@ pub(crate) fn set_index_collations(
 ) -> Result<(), SqlError> {
     let has_locale = context.facts.database.collation.is_some()
         || table.collations().any(|oid| FIRST_LOCALE <= oid);
-    let is_affected = |own: &IndexDescriptor| {
+    let is_affected = |index: &IndexDescriptor| {
         let may_collate =
             |text: &StoredSql| text.names_collation() || !text.resolved.types.is_empty();
         has_locale
-            || own.options.collation.version.is_some()
-            || own.options.stored().any(may_collate)
+            || index.options.collation.version.is_some()
+            || index.options.stored().any(may_collate)
     };
-    for index in table.indexes.iter().filter(|own| own.unique || own.constraint) {
+    for index in table.indexes.iter().filter(|index| index.unique || index.constraint) {
         for ty in index.columns.iter().map(|key| index.key_type(table, key.column)) {
             if ty.has_row(&|_| true) && has_folded_field(ty, &*context.catalog()?) {
                 return Err(nondeterministic("this kind of key"));
@@ -219,12 +225,18 @@ pub(crate) fn set_index_collations(
         }
     }
     context.named_objects.borrow_mut().extend(table.collations());
-    if !table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key)).any(is_affected) {
+    if !table
+        .indexes
+        .iter()
+        .chain(table.partitioning.iter().map(|partitioning| &partitioning.key))
+        .any(is_affected)
+    {
         return Ok(());
     }
-    let (facts, shared) = (PlanFacts::held(context)?, Rc::new(table.clone()));
+    let facts = PlanFacts::held(context)?;
+    let shared = Rc::new(table.clone());
     for (index, copy) in
-        table.indexes.iter_mut().zip(&shared.indexes).filter(|own| is_affected(own.1))
+        table.indexes.iter_mut().zip(&shared.indexes).filter(|pair| is_affected(pair.1))
     {
         index.options.collation = of_index(&shared, copy, &facts)?;
         if index.primary && !index.options.collation.rules.is_empty() {
@@ -234,13 +246,13 @@ pub(crate) fn set_index_collations(
         }
     }
     // Another version of the library would assign rows to other partitions.
-    if let Some(own) = &shared.partitioning {
+    if let Some(partitioning) = &shared.partitioning {
         let is_needed = |locale: &&CollationDefinition| {
             !locale.is_deterministic
-                || own.strategy == PartitionStrategy::Range && locale.tag.is_some()
+                || partitioning.strategy == PartitionStrategy::Range && locale.tag.is_some()
         };
-        if locales(&shared, &own.key, &facts)?.values().any(is_needed)
-            || compares(&shared, &own.key, &facts)?
+        if locales(&shared, &partitioning.key, &facts)?.values().any(is_needed)
+            || compares(&shared, &partitioning.key, &facts)?
         {
             return Err(SqlError::unsupported("this collation in a partition key")
                 .hint("Apply COLLATE \"C\" to the key."));
@@ -255,7 +267,7 @@ fn has_folded_field(ty: &DataType, catalog: &Catalog) -> bool {
         budget::step();
         let mut all = (0..row.fields.len())
             .filter_map(|at| catalog.collation(catalog.field_collation(row, at)?));
-        all.any(|own| !own.1.is_deterministic)
+        all.any(|collation| !collation.1.is_deterministic)
     })
 }
 
@@ -277,14 +289,14 @@ fn locales<'a>(
             }
             (None, None) => table.columns[usize::from(key.column)].tuning.collation,
         };
-        let own = match oid.filter(|oid| *oid != DEFAULT_COLLATION) {
-            Some(oid) => facts.catalog.collation(oid).map(|own| own.1),
+        let definition = match oid.filter(|oid| *oid != DEFAULT_COLLATION) {
+            Some(oid) => facts.catalog.collation(oid).map(|collation| collation.1),
             None => facts
                 .catalog
                 .default_collation(table.database)
                 .filter(|_| takes_default_collation(index.key_type(table, key.column))),
         };
-        all.extend(own.map(|own| (at, own)));
+        all.extend(definition.map(|definition| (at, definition)));
     }
     Ok(all)
 }
@@ -295,7 +307,8 @@ fn compares(
     index: &IndexDescriptor,
     facts: &PlanFacts,
 ) -> Result<bool, SqlError> {
-    let (bound, mut found) = (bind_index(table, index, facts)?, false);
+    let bound = bind_index(table, index, facts)?;
+    let mut found = false;
     for expr in bound.expressions.iter().chain(&bound.predicate) {
         expr.walk(&mut |part| {
             found |= matches!(part, Expr::Call { function: FunctionId::SORT_KEY | FunctionId::WITH_KEY, .. })
@@ -310,24 +323,27 @@ fn of_index(
     index: &IndexDescriptor,
     facts: &PlanFacts,
 ) -> Result<IndexCollation, SqlError> {
-    let (options, mut rules) = (&index.options, BTreeMap::new());
+    let options = &index.options;
+    let mut rules = BTreeMap::new();
     for (at, locale) in locales(table, index, facts)? {
-        let (column, class) =
-            (index.columns[at].column, options.classes.get(at).and_then(Option::as_deref));
+        let column = index.columns[at].column;
+        let class = options.classes.get(at).and_then(Option::as_deref);
         let ty = index.key_type(table, column);
         let Some(rule) =
             locale.equality_rule().filter(|_| options.has_entries() && ty.oid() != CITEXT)
         else {
             continue;
         };
-        let count =
-            |own: &IndexDescriptor| own.columns.iter().filter(|key| key.column == column).count();
-        if let Some(class) = class.filter(|own| own.ends_with("pattern_ops")) {
+        let count = |index: &IndexDescriptor| {
+            index.columns.iter().filter(|key| key.column == column).count()
+        };
+        if let Some(class) = class.filter(|class| class.ends_with("pattern_ops")) {
             return Err(nondeterministic(&format!("operator class \"{class}\"")));
         } else if !ty.is_string()
             || 1 < count(index)
             || options.is_checked_later()
-            || index.unique && table.partitioning.iter().any(|own| 0 < count(&own.key))
+            || index.unique
+                && table.partitioning.iter().any(|partitioning| 0 < count(&partitioning.key))
         {
             return Err(nondeterministic("this kind of key"));
         }

@@ -35,19 +35,21 @@ pub(crate) fn locate(
     catalog: &Catalog,
     context: &ExecContext,
 ) -> Result<(u32, u32, u32), SqlError> {
+    // Resolve the name. The part is 0 for a whole object.
     let (class, object, part) = match target {
         CommentTarget::Object(kind, name) => {
             let (class, object) = find(context, catalog, *kind, name)?;
+            // The comment on the schema `public` has the OID of its database as the part.
             let is_public = object == CommentDescriptor::PUBLIC;
             (class, object, if is_public { context.facts.database.oid } else { 0 })
         }
         CommentTarget::Routine(name) => {
-            let own = super::routine::find(name, context, catalog)?;
-            (own.form.class(), own.oid, 0)
+            let routine = super::routine::find(name, context, catalog)?;
+            (routine.form.class(), routine.oid, 0)
         }
         CommentTarget::Trigger(name, table) => {
             let found = names::find(context, catalog, table)?
-                .and_then(|own| catalog.table_or_view(own.oid()));
+                .and_then(|relation| catalog.table_or_view(relation.oid()));
             let table = found.cloned().map_or_else(|| names::table(context, catalog, table), Ok)?;
             (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
         }
@@ -63,11 +65,15 @@ pub(crate) fn locate(
         }
         CommentTarget::Constraint(name, table) => {
             let table = names::table(context, catalog, table)?;
-            let keys = table.indexes.iter().filter(|index| index.constraint).map(|own| own.oid);
+            // The OIDs are in the order of `constraint_names`.
+            let keys = table.indexes.iter().filter(|index| index.constraint).map(|index| index.oid);
             let oids = keys
-                .chain(table.checks.iter().map(|own| own.oid))
-                .chain(table.foreign_keys.iter().map(|own| own.oid));
-            let found = table.constraint_names().zip(oids).find(|(own, _)| *own == name.text);
+                .chain(table.checks.iter().map(|check| check.oid))
+                .chain(table.foreign_keys.iter().map(|key| key.oid));
+            let found = table
+                .constraint_names()
+                .zip(oids)
+                .find(|(constraint_name, _)| *constraint_name == name.text);
             let found = found.ok_or_else(|| {
                 let table = &table.name;
                 let message = format!("constraint \"{name}\" for table \"{table}\" does not exist");
@@ -86,15 +92,18 @@ pub(crate) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
     if let CommentTarget::Object(ObjectKind::Extension, name) = &comment.target {
         // The dumps of PostgreSQL 10 also have the comment on `plpgsql`, which is built in here.
         if name.name().text == "plpgsql" {
-            let is_same = EXTENSIONS
-                .iter()
-                .any(|own| own.0 == "plpgsql" && comment.text.as_deref() == Some(own.2));
+            let is_same = EXTENSIONS.iter().any(|extension| {
+                extension.0 == "plpgsql" && comment.text.as_deref() == Some(extension.2)
+            });
             return is_same
                 .then_some(())
                 .ok_or_else(|| SqlError::unsupported("another comment on plpgsql"));
         }
         let (_, oid) = find(context, &catalog, ObjectKind::Extension, name)?;
-        if catalog.comments_on(oid).any(|own| Some(&own.text) == comment.text.as_ref()) {
+        if catalog
+            .comments_on(oid)
+            .any(|stored_comment| Some(&stored_comment.text) == comment.text.as_ref())
+        {
             return Ok(());
         }
     }
@@ -112,7 +121,8 @@ pub(crate) async fn set(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     context.open.change_catalog()?;
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
     let row = CommentDescriptor { class, object, part, text, author: context.facts.user.oid };
     let table = CommentDescriptor::TABLE;
     // An empty comment on `public` hides the one that it has at first.
@@ -136,6 +146,8 @@ fn find(
     let text = &name.name().text;
     let missing =
         |what: &str, state| SqlError::new(state, format!("{what} \"{name}\" does not exist"));
+
+    // Each kind has its system table, its lookup, and its error for a missing object.
     let (class, found, error) = match kind {
         ObjectKind::Schema => {
             let found = catalog.schema(context.facts.database.oid, text).map(|schema| schema.oid);
@@ -179,8 +191,8 @@ fn find(
 
 /// Returns the constraints of a domain. Other objects have none.
 pub(crate) fn checks_of(catalog: &Catalog, oid: u32) -> &[CheckDescriptor] {
-    match catalog.type_by_oid(oid).map(|own| &own.descriptor.shape) {
-        Some(TypeShape::Domain(own)) => &own.checks,
+    match catalog.type_by_oid(oid).map(|user_type| &user_type.descriptor.shape) {
+        Some(TypeShape::Domain(domain)) => &domain.checks,
         _ => &[],
     }
 }
@@ -193,8 +205,8 @@ fn domain_check(
     domain: &ObjectName,
 ) -> Result<u32, SqlError> {
     let (_, oid) = find(context, catalog, ObjectKind::Domain, domain)?;
-    let found = checks_of(catalog, oid).iter().find(|own| own.name == name.text);
-    found.map(|own| own.oid).ok_or_else(|| {
+    let found = checks_of(catalog, oid).iter().find(|check| check.name == name.text);
+    found.map(|check| check.oid).ok_or_else(|| {
         let message = format!("constraint \"{name}\" for domain {domain} does not exist");
         SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
     })
@@ -214,12 +226,12 @@ fn column_of(
     let Some(relation) = names::find(context, catalog, table)? else {
         let found = names::find_type(context, catalog, table)?;
         let Some((oid, TypeShape::Composite(fields))) =
-            found.as_ref().map(|own| (own.definition.oid, &own.shape))
+            found.as_ref().map(|descriptor| (descriptor.definition.oid, &descriptor.shape))
         else {
             return Err(names::undefined(table));
         };
-        let found = fields.iter().zip(1..).find(|own| own.0.0 == column.text);
-        return found.map(|own| (CLASS, oid, own.1)).ok_or_else(missing);
+        let found = fields.iter().zip(1..).find(|numbered_field| numbered_field.0.0 == column.text);
+        return found.map(|numbered_field| (CLASS, oid, numbered_field.1)).ok_or_else(missing);
     };
     let id = match relation {
         Relation::Table(table) => {
@@ -240,11 +252,16 @@ pub(crate) async fn remove_field(
     oid: u32,
     at: usize,
 ) -> Result<(), SqlError> {
-    let (catalog, table) = (context.open.catalog().await?, CommentDescriptor::TABLE);
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
-    for own in catalog.comments_on(oid).filter(|own| own.class == CLASS && at < own.part as usize) {
-        rows::remove(txn, table, own.key(), wait).await?;
-        let moved = CommentDescriptor { part: own.part - 1, ..(**own).clone() };
+    let catalog = context.open.catalog().await?;
+    let table = CommentDescriptor::TABLE;
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
+    for comment in catalog
+        .comments_on(oid)
+        .filter(|comment| comment.class == CLASS && at < comment.part as usize)
+    {
+        rows::remove(txn, table, comment.key(), wait).await?;
+        let moved = CommentDescriptor { part: comment.part - 1, ..(**comment).clone() };
         if at < moved.part as usize {
             rows::put(txn, table, moved.key(), moved.encode(), wait).await?;
         }
@@ -259,7 +276,8 @@ pub(crate) async fn on_column(
     column: u16,
     text: &str,
 ) -> Result<(), SqlError> {
-    let (part, text) = (u32::from(column) + 1, text.to_owned());
+    let part = u32::from(column) + 1;
+    let text = text.to_owned();
     let row = CommentDescriptor {
         class: CLASS,
         object: table,
@@ -267,7 +285,8 @@ pub(crate) async fn on_column(
         text,
         author: context.facts.user.oid,
     };
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
     rows::put(txn, CommentDescriptor::TABLE, row.key(), row.encode(), wait).await?;
     Ok(())
 }
@@ -289,8 +308,9 @@ pub(crate) async fn remove(
         };
         let parts = catalog.table_or_view(oid).map(|table| parts_of(table)).unwrap_or_default();
         let protection = catalog.security.protections.get(&(context.facts.database.oid, oid, None));
-        let policies = protection.iter().flat_map(|own| &own.policies).map(|own| own.oid);
-        let checks = checks_of(catalog, oid).iter().map(|own| own.oid);
+        let policies =
+            protection.iter().flat_map(|protection| &protection.policies).map(|policy| policy.oid);
+        let checks = checks_of(catalog, oid).iter().map(|check| check.oid);
         for oid in parts.into_iter().chain([oid]).chain(policies).chain(checks) {
             remove_on(context, catalog, oid).await?;
         }
@@ -300,11 +320,11 @@ pub(crate) async fn remove(
 
 /// Returns the OIDs of the indexes, constraints, triggers and statistics objects of a table.
 fn parts_of(table: &TableDescriptor) -> BTreeSet<u32> {
-    let mut all = BTreeSet::from_iter(table.indexes.iter().map(|own| own.oid));
-    all.extend(table.checks.iter().map(|own| own.oid));
-    all.extend(table.foreign_keys.iter().map(|own| own.oid));
-    all.extend(table.triggers.iter().map(|own| own.oid));
-    all.extend(table.tuning.statistics.iter().map(|own| own.oid));
+    let mut all = BTreeSet::from_iter(table.indexes.iter().map(|index| index.oid));
+    all.extend(table.checks.iter().map(|check| check.oid));
+    all.extend(table.foreign_keys.iter().map(|key| key.oid));
+    all.extend(table.triggers.iter().map(|trigger| trigger.oid));
+    all.extend(table.tuning.statistics.iter().map(|statistics| statistics.oid));
     all
 }
 
@@ -316,12 +336,19 @@ pub(crate) async fn remove_lost(
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     remove_on_each(context, &parts_of(old) - &parts_of(new)).await?;
-    let kept = BTreeSet::from_iter(new.columns.iter().map(|own| u32::from(own.id) + 1).chain([0]));
-    for own in
-        catalog.comments_on(old.oid).filter(|own| own.class == CLASS && !kept.contains(&own.part))
+    let kept =
+        BTreeSet::from_iter(new.columns.iter().map(|column| u32::from(column.id) + 1).chain([0]));
+    for comment in catalog
+        .comments_on(old.oid)
+        .filter(|comment| comment.class == CLASS && !kept.contains(&comment.part))
     {
-        rows::remove(&context.open.txn, CommentDescriptor::TABLE, own.key(), context.facts.wait)
-            .await?;
+        rows::remove(
+            &context.open.txn,
+            CommentDescriptor::TABLE,
+            comment.key(),
+            context.facts.wait,
+        )
+        .await?;
     }
     Ok(())
 }
@@ -344,7 +371,7 @@ pub(crate) async fn remove_on(
     oid: u32,
 ) -> Result<(), SqlError> {
     let is_here = |part| oid != CommentDescriptor::PUBLIC || part == context.facts.database.oid;
-    for comment in catalog.comments_on(oid).filter(|own| is_here(own.part)) {
+    for comment in catalog.comments_on(oid).filter(|comment| is_here(comment.part)) {
         rows::remove(
             &context.open.txn,
             CommentDescriptor::TABLE,

@@ -33,6 +33,8 @@ pub(crate) async fn create_table(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
+
+    // Choose the schema, and check that the name is free in it.
     let temporary = temporary::action(&create.name, create.temporary);
     let schema = match temporary {
         Some(_) => temporary::schema_for(context, &create.name).await?,
@@ -45,13 +47,15 @@ pub(crate) async fn create_table(
         return names::skip_or_fail(context, names::exists_already(name), create.if_not_exists);
     }
     names::check_no_type(context, &catalog, &schema, name)?;
+
+    // Begin with the columns of the type, of the partitioned table, or of the parents.
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
     draft.table.tuning.is_unlogged = create.is_unlogged;
     if let Some(ty) = &create.of_type {
         draft.table.columns = super::typed_table::link(&mut draft.table, ty, context).await?;
     }
     let parent = match &create.partition_of {
-        Some(own) => Some((draft.partition_of(own).await?, &own.bound)),
+        Some(partition_of) => Some((draft.partition_of(partition_of).await?, &partition_of.bound)),
         None => None,
     };
     for name in &create.inherits {
@@ -65,6 +69,8 @@ pub(crate) async fn create_table(
         draft.inherit(&parent).await?;
     }
     draft.column_options(create).await?;
+
+    // Add the columns and the LIKE clauses in the order of the statement.
     let mut likes = create.likes.iter().peekable();
     for (at, column) in create.columns.iter().enumerate() {
         while let Some(like) = likes.next_if(|like| like.before == at) {
@@ -75,6 +81,8 @@ pub(crate) async fn create_table(
     for like in likes {
         draft.like(like)?;
     }
+
+    // Add the partition key, the storage parameters and the table constraints.
     if let Some(key) = &create.partition_key {
         context.open.catalog().await?;
         draft.table.partitioning = Some(super::partition_bound::key(&draft.table, key, context)?);
@@ -86,6 +94,8 @@ pub(crate) async fn create_table(
     if let Some(action) = temporary {
         context.facts.temporary.at_commit(draft.table.oid, action);
     }
+
+    // Store the table. A partition is attached after that.
     let oid = draft.table.oid;
     draft.write().await?;
     let Some((parent, bound)) = parent else { return Ok(()) };
@@ -130,7 +140,8 @@ impl<'a> Draft<'a> {
         name: &str,
     ) -> Result<Self, SqlError> {
         let oid = context.new_number().await?;
-        let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
+        let database = context.facts.database.oid;
+        let owner = context.facts.user.oid;
         let table = TableDescriptor::new(oid, database, schema, name, owner);
         Ok(Self::extending(context, catalog, table))
     }
@@ -167,6 +178,8 @@ impl<'a> Draft<'a> {
         super::merge_columns::check_name(&column.name.text)?;
         let (at, id) = self.place_column(&column.name.text)?;
         let ordinal = at as u16;
+
+        // Resolve the type, with the rules and the collation of its domain.
         let (ty, serial) = column_type(&column.ty, self.context).await?;
         if ty.is_transient() || ty == DataType::Unknown {
             let message = format!("column \"{}\" has pseudo-type {}", column.name, ty.name());
@@ -178,16 +191,18 @@ impl<'a> Draft<'a> {
         }
         described.tuning.collation =
             self.context.open.catalog().await?.domain_collation(described.rules.domain);
-        column
-            .settings
-            .iter()
-            .try_for_each(|own| super::tuning::set_column(&mut described, own, self.context))?;
+        column.settings.iter().try_for_each(|setting| {
+            super::tuning::set_column(&mut described, setting, self.context)
+        })?;
+
+        // A SERIAL column is NOT NULL, and takes its default from a sequence of its own.
         if serial {
             described.nullable = false;
             described.default =
                 Some(self.owned_sequence(&described, &SequenceOptions::default()).await?);
         }
 
+        // Apply the constraints. NULL conflicts with NOT NULL and with an identity.
         let mut may_be_null = column.constraints.iter().map(|constraint| &constraint.kind);
         let may_be_null = may_be_null.any(|kind| *kind == ColumnConstraintKind::Null);
         for constraint in &column.constraints {
@@ -201,11 +216,13 @@ impl<'a> Draft<'a> {
                 return Err(declared(what, &self.table.name, &column.name.text, constraint));
             }
         }
+
+        // A column without a default takes that of its domain.
         let has_default = described.default.is_some()
             || column
                 .constraints
                 .iter()
-                .any(|own| matches!(own.kind, ColumnConstraintKind::Default(_)));
+                .any(|constraint| matches!(constraint.kind, ColumnConstraintKind::Default(_)));
         if has_default {
             described.keep_default(default_of(described.rules, self.catalog).as_ref());
         } else {
@@ -221,6 +238,8 @@ impl<'a> Draft<'a> {
         constraint: &ColumnConstraint,
     ) -> Result<(), SqlError> {
         let name = constraint.name.as_ref().map(|name| name.text.clone());
+
+        // A column can have only one default, identity or generation expression.
         let is_value = matches!(
             constraint.kind,
             ColumnConstraintKind::Default(_)
@@ -235,7 +254,8 @@ impl<'a> Draft<'a> {
             ColumnConstraintKind::NotNull => described.nullable = false,
             ColumnConstraintKind::Default(expr) => {
                 // A default may name the sequence of an earlier column, which must be in the catalog then.
-                let is_named = |own: &mut SequenceDescriptor| expr.text.contains(&own.name);
+                let is_named =
+                    |sequence: &mut SequenceDescriptor| expr.text.contains(&sequence.name);
                 for named in Vec::from_iter(self.sequences.extract_if(.., is_named)) {
                     sequence::write(self.context, &named).await?;
                     self.context.open.catalog_changed();
@@ -258,7 +278,8 @@ impl<'a> Draft<'a> {
             }
             ColumnConstraintKind::References(clause) => {
                 let columns = vec![Name { text: described.name.clone(), position: 0 }];
-                let (name, clause) = (constraint.name.clone(), (**clause).clone());
+                let name = constraint.name.clone();
+                let clause = (**clause).clone();
                 self.references.push(ReferenceDraft { name, columns, clause });
             }
             ColumnConstraintKind::Identity { always, options } => {
@@ -313,7 +334,8 @@ impl<'a> Draft<'a> {
     /// Adds a constraint of the whole table.
     pub(crate) fn constraint(&mut self, constraint: &TableConstraint) -> Result<(), SqlError> {
         if let TableConstraintKind::ForeignKey(clause) = &constraint.kind {
-            let (name, columns) = (constraint.name.clone(), constraint.columns.clone());
+            let name = constraint.name.clone();
+            let columns = constraint.columns.clone();
             self.references.push(ReferenceDraft { name, columns, clause: (**clause).clone() });
             return Ok(());
         }
@@ -402,6 +424,8 @@ impl<'a> Draft<'a> {
                 "only temporary relations may be created in temporary schemas",
             ));
         }
+
+        // Complete the defaults, the computed columns and the checks.
         self.check_defaults()?;
         self.bind_expressions().await?;
         if self.table.inheritance.parents.is_empty() {
@@ -423,15 +447,19 @@ impl<'a> Draft<'a> {
             taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
         }
         self.copy_indexes(&taken).await?;
-        self.table.indexes.iter_mut().for_each(|own| own.options.collation.renew());
+        self.table.indexes.iter_mut().for_each(|index| index.options.collation.renew());
         super::collation::set_index_collations(&mut self.table, self.context)?;
         super::statistics::name_copies(&mut self.table, self.context).await?;
         super::partition_rules::check_table(&self.table)?;
+
+        // Add the foreign keys, which lock the referenced tables.
         let context = self.context;
         context.open.change_catalog()?;
         for reference in std::mem::take(&mut self.references) {
             foreign_key::add(context, &mut self.table, &reference).await?;
         }
+
+        // Keep the schema and the types from being dropped, and claim the names.
         names::hold_schema(context, &self.table.schema).await?;
         for column in &self.table.columns {
             names::hold_type(context, column.user_type()).await?;
@@ -443,6 +471,8 @@ impl<'a> Draft<'a> {
         for index in &self.table.indexes {
             names::claim(context, &self.table.schema, &index.name, index.oid).await?;
         }
+
+        // Store the sequences, the comments and the descriptor.
         for sequence in &self.sequences {
             sequence::write(context, sequence).await?;
         }
@@ -496,6 +526,7 @@ pub(crate) fn add_key(
     let columns = Vec::from_iter(keys.iter().map(|key| key.column));
     super::index::check_count(columns.len())?;
 
+    // A given name must be free. Otherwise, generate one as PostgreSQL does.
     let name = match name {
         Some(name) => {
             if names::is_used(catalog, table, &name) || taken.contains(&name) {
@@ -515,8 +546,8 @@ pub(crate) fn add_key(
                     if options.operators.is_empty() { "key" } else { "excl" },
                 )
             };
-            let own = table.constraint_names().map(str::to_owned);
-            let taken: Vec<_> = own.chain(taken.iter().cloned()).collect();
+            let constraint_names = table.constraint_names().map(str::to_owned);
+            let taken: Vec<_> = constraint_names.chain(taken.iter().cloned()).collect();
             names::choose(catalog, table, first, second, label, &taken)
         }
     };
@@ -533,11 +564,15 @@ pub(crate) fn add_key(
     };
     super::index::check_keys(table, &index)?;
     index.options.omits_weights = super::index::omits_weights(table, &index)?;
+
+    // The columns of a primary key are NOT NULL.
     if primary {
         for column in &columns {
             table.columns[usize::from(*column)].nullable = false;
         }
     }
+
+    // The index that holds the rows comes first, and its first column is the shard key.
     if index.primary {
         table.hidden_rowid = false;
         table.shard_key = columns.first().copied().into_iter().collect();
@@ -599,7 +634,7 @@ fn declared(what: &str, table: &str, column: &str, constraint: &ColumnConstraint
 }
 
 async fn column_type(name: &TypeName, context: &ExecContext) -> Result<(DataType, bool), SqlError> {
-    let is_bare = name.name.schema().is_none_or(|own| own.text == "pg_catalog");
+    let is_bare = name.name.schema().is_none_or(|schema| schema.text == "pg_catalog");
     let serial = match if is_bare { name.name.name().text.as_str() } else { "" } {
         "serial" | "serial4" => DataType::Int4,
         "bigserial" | "serial8" => DataType::Int8,

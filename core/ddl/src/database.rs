@@ -38,10 +38,14 @@ pub(crate) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
     }
     let owner = context.facts.user.oid;
     let mut database = DatabaseDescriptor { name: name.clone(), owner, ..Default::default() };
-    let given = create.options.iter().find(|own| own.name.text == "template");
-    let given = given.and_then(|own| own.value.as_deref()).filter(|name| *name != "default");
+
+    // Hold the template. It supplies the locales that the options omit.
+    let given = create.options.iter().find(|option| option.name.text == "template");
+    let given = given.and_then(|option| option.value.as_deref()).filter(|name| *name != "default");
     let source = Box::pin(template::hold(given.unwrap_or("template1"), context)).await?;
     locale::set(&mut database, &create.options, source.as_deref())?;
+
+    // Apply the other options.
     for option in &create.options {
         let value = option.value.as_deref().unwrap_or_default();
         match (option.name.text.as_str(), value) {
@@ -66,6 +70,8 @@ pub(crate) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
             _ => set_option(&mut database, option, "CREATE")?, // can also change later
         }
     }
+
+    // Store an empty database, or copy the template.
     context.open.change_catalog()?;
     database.oid = context.new_number().await?;
     let Some(source) = source else { return insert(&database, context).await };
@@ -114,6 +120,7 @@ pub(crate) async fn alter(
     options: &[StorageOption],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // A database with sessions cannot be renamed. Wait for them before the lock is taken.
     let is_used = renamed.is_some() && await_sessions(&name.text, false, context).await?;
     let Some(old) =
         lock::bind(context, |catalog| Ok(catalog.database(&name.text).cloned())).await?
@@ -138,6 +145,7 @@ pub(crate) async fn alter(
         Some(to) => {
             check_unused(context, &new, is_used)?;
             check_no_prepared(context, &new.name).await?;
+            // The name is the key of the row, so the row is replaced by a new one.
             insert(&DatabaseDescriptor { name: to.text.clone(), ..new }, context).await?;
             Ok(rows::delete(&context.open.txn, &old).await?)
         }
@@ -155,7 +163,8 @@ pub(crate) async fn insert(
     database: &DatabaseDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (name, catalog) = (&database.name, context.open.catalog().await?);
+    let name = &database.name;
+    let catalog = context.open.catalog().await?;
     let message = || format!("database \"{name}\" already exists");
     // These two always exist in PostgreSQL, and tools of administrators connect to one of them.
     if matches!(&**name, "template0" | "template1") && !context.authority(&catalog).is_superuser() {
@@ -183,9 +192,11 @@ pub(crate) async fn drop(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let name = &name.name().text;
-    if context.open.catalog().await?.database(name).is_some_and(|own| own.is_template) {
+    if context.open.catalog().await?.database(name).is_some_and(|database| database.is_template) {
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "cannot drop a template database"));
     }
+
+    // Wait for the sessions of the database, or end them with FORCE. Then lock it.
     let is_used = await_sessions(name, force, context).await?;
     let find = |catalog: &Catalog| match catalog.database(name) {
         Some(database) => {
@@ -203,13 +214,17 @@ pub(crate) async fn drop(
         }
         return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
     };
+
+    // A subscription or a prepared transaction prevents the drop.
     super::subscription::check_none(&locked.value)?;
     check_no_prepared(context, &locked.value.name).await?;
+
+    // Remove the large objects and the comments.
     Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;
     Box::pin(super::comment::remove_in(context, &catalog, locked.value.oid)).await?;
     // Indexes are removed with their table.
-    let tables = catalog.tables(locked.value.oid).map(|own| own.oid);
+    let tables = catalog.tables(locked.value.oid).map(|table| table.oid);
     for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {
         context.tick(lock::LOOKUP_ROWS).await;
         drop::remove_table(context, &table).await?;
@@ -221,7 +236,10 @@ pub(crate) async fn drop(
             Relation::Table(_) | Relation::Index(..) => {}
         }
     }
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
+
+    // Remove the other objects of the database from the catalog, and then the database itself.
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
     for known in catalog.types(locked.value.oid) {
         rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
     }
@@ -231,7 +249,7 @@ pub(crate) async fn drop(
     for extension in catalog.extensions(locked.value.oid) {
         rows::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
     }
-    remove_defaults(context, &catalog, |own| own.database == locked.value.oid).await?;
+    remove_defaults(context, &catalog, |setting| setting.database == locked.value.oid).await?;
     for schema in catalog.schemas(locked.value.oid) {
         rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
     }
@@ -279,6 +297,8 @@ pub(crate) async fn drop_role(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let name = &name.name().text;
+
+    // Built-in roles, the roles of this session and roles that are in use cannot be dropped.
     let find = |catalog: &Catalog| {
         let principal = catalog.principal(name);
         if principal.is_some_and(|role| role.oid < FIRST_USER_OID) {
@@ -302,14 +322,20 @@ pub(crate) async fn drop_role(
         }
         return Err(no_role(name));
     };
+
+    // Wait for the transactions that hold the role, and check its uses again in the newest catalog.
     context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
     lock::see_dependents(context).await?;
     find(&*context.open.catalog().await?)?;
     super::owned::refuse_drop(&locked.value, &uses_of(locked.value.oid, context).await?)?;
+
+    // Remove the role with its comments and default settings.
     super::comment::remove_on_each(context, [locked.value.oid]).await?;
     rows::delete(&context.open.txn, &locked).await?;
-    remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
-        .await?;
+    remove_defaults(context, &*context.open.catalog().await?, |setting| {
+        setting.role == locked.value.oid
+    })
+    .await?;
     context.open.catalog_changed();
     Ok(())
 }
@@ -327,10 +353,12 @@ pub(crate) async fn set_default(
             value: Some(context.settings().show(name)?),
             scope: SettingScope::Session,
         }),
-        RoutineClause::Set(own) => own.as_ref(),
+        RoutineClause::Set(setting) => setting.as_ref(),
         _ => return Err(SqlError::unsupported("this default")), // not parsed
     };
     let catalog = context.open.catalog().await?;
+
+    // The OID 0 stands for all roles, or for all databases.
     let role =
         role.map_or(Ok(0), |name| names::role(context, &catalog, name).map(|role| role.oid))?;
     let database = database.map_or(Ok(0), |name| {
@@ -343,15 +371,18 @@ pub(crate) async fn set_default(
     })?;
     let permit = |name: &str| authorize_change(name, context.authority(&catalog));
     setting.map(|setting| permit(&setting.name)).transpose()?;
+
+    // Remove the old values, and then store the new one.
     context.open.change_catalog()?;
-    remove_defaults(context, &catalog, |own| {
+    remove_defaults(context, &catalog, |stored_setting| {
         // RESET ALL keeps what the role may not change.
-        (own.role, own.database) == (role, database)
-            && permit(&own.name).is_ok()
-            && setting.is_none_or(|setting| setting.name == own.name)
+        (stored_setting.role, stored_setting.database) == (role, database)
+            && permit(&stored_setting.name).is_ok()
+            && setting.is_none_or(|setting| setting.name == stored_setting.name)
     })
     .await?;
     if let Some(Setting { name, value: Some(value), .. }) = setting {
+        // Check the value by applying it as a login would.
         let mut of_login = Settings::new("");
         of_login.use_server(&context.services.server);
         of_login.start_up(name, value)?;
@@ -374,8 +405,8 @@ pub(crate) async fn remove_defaults(
     catalog: &Catalog,
     is_it: impl Fn(&&DefaultSetting) -> bool,
 ) -> Result<(), SqlError> {
-    for own in catalog.settings.values().filter(is_it) {
-        rows::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
+    for setting in catalog.settings.values().filter(is_it) {
+        rows::remove(&context.open.txn, DefaultSetting::TABLE, setting.key(), context.facts.wait)
             .await?;
     }
     Ok(())
@@ -393,9 +424,15 @@ async fn await_sessions(name: &str, force: bool, context: &ExecContext) -> Resul
 /// Waits up to a second for the other sessions of a database, whose clients may just have left.
 /// Returns whether one remains on any node.
 pub(crate) async fn has_other_sessions(name: &str, context: &ExecContext) -> bool {
-    let (services, own) = (&context.services, context.facts.info.backend_pid.cast_unsigned());
+    let services = &context.services;
+    let our_process = context.facts.info.backend_pid.cast_unsigned();
     let until = services.clock.now().mono + Duration::from_secs(1);
-    while services.all_sessions().await.iter().any(|it| it.database == name && it.process != own) {
+    while services
+        .all_sessions()
+        .await
+        .iter()
+        .any(|session| session.database == name && session.process != our_process)
+    {
         if until <= services.clock.now().mono {
             return true;
         }

@@ -53,13 +53,14 @@ pub(crate) async fn stored(
         let position = names.first().map_or(expr.position, |name| name.position);
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
     }
-    let (facts, kind) = (PlanFacts::of(context).await?, StoredKind::Value(&column.ty));
+    let facts = PlanFacts::of(context).await?;
+    let kind = StoredKind::Value(&column.ty);
     let literals = NewTable::of(table, context)?;
     let (written, _) = resolve_with(source, kind, &literals)?;
     let definer = Definer::new(&facts, &literals);
     let again =
         printed_expression((&written, kind), false, spelling(context, &facts.catalog), definer)
-            .and_then(|own| define(&own.text, kind, definer).ok());
+            .and_then(|printed| define(&printed.text, kind, definer).ok());
     let mut stored = again.map_or(written, |(stored, _)| stored);
     // The cast to the column's type reads further literals, such as the fields of a row.
     let assigned = StoredKind::Default(&column.ty, &column.name);

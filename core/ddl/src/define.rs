@@ -83,10 +83,9 @@ fn estimator(key: &str, name: Option<&ObjectName>, returns: &DataType) -> Result
     let Some(name) = name else { return Ok(0) };
     let (what, types) =
         if key == "join" { (key, "smallint, internal") } else { ("restriction", "integer") };
-    match ESTIMATORS
-        .into_iter()
-        .find(|own| own.1 == name.name().text && own.1.contains("join") == (key == "join"))
-    {
+    match ESTIMATORS.into_iter().find(|candidate| {
+        candidate.1 == name.name().text && candidate.1.contains("join") == (key == "join")
+    }) {
         Some((oid, _)) if *returns == DataType::Bool => Ok(oid),
         Some(_) => Err(invalid(format!("only boolean operators can have {what} selectivity"))),
         None => Err(SqlError::new(
@@ -123,7 +122,8 @@ impl Parts<'_> {
     /// Returns the OID and the result type of the function in an attribute. The role needs the privilege to call it.
     fn function(&self, key: &str, types: &[DataType]) -> Result<Option<(u32, DataType)>, SqlError> {
         let Some(name) = self.define.names.get(key) else { return Ok(None) };
-        let (samples, catalog) = (Vec::from_iter(types.iter().map(sample)), &self.facts.catalog);
+        let samples = Vec::from_iter(types.iter().map(sample));
+        let catalog = &self.facts.catalog;
         if let Some(ty) = samples.iter().find(|ty| is_generic(ty)) {
             return Err(SqlError::unsupported(format!("type {ty} in this place")));
         }
@@ -132,7 +132,7 @@ impl Parts<'_> {
         let mut domains =
             vec![state; usize::from(key != "function") + usize::from(key == "combinefunc")];
         let direct = self.define.direct.filter(|_| !key.ends_with("finalfunc")).unwrap_or(0);
-        domains.extend(self.new.inputs().skip(direct).map(|own| own.domain));
+        domains.extend(self.new.inputs().skip(direct).map(|parameter| parameter.domain));
         let Some(found) = find_function(name, &samples, &domains, &self.facts) else {
             let types = Vec::from_iter(types.iter().map(DataType::base_name)).join(", ");
             return Err(SqlError::new(
@@ -140,13 +140,14 @@ impl Parts<'_> {
                 format!("function {name}({types}) does not exist"),
             ));
         };
-        if let Some(own) = catalog.routine(found) {
-            permit::authorize_schema(self.context, catalog, &own.schema, privilege::USAGE)?;
+        if let Some(routine) = catalog.routine(found) {
+            permit::authorize_schema(self.context, catalog, &routine.schema, privilege::USAGE)?;
             self.context.authorize(catalog, Operation::Whole(privilege::EXECUTE), found)?;
         }
         let (_, returns) = bind_function(found, &samples, &self.facts)?;
         let generic = [oid::ANYELEMENT, oid::ANYARRAY, oid::ANYCOMPATIBLE, oid::ANYCOMPATIBLEARRAY];
-        let mut generic = generic.into_iter().filter_map(|own| DataType::from_oid(own, -1));
+        let mut generic =
+            generic.into_iter().filter_map(|type_oid| DataType::from_oid(type_oid, -1));
         Ok(Some((found, generic.find(|ty| sample(ty) == returns).unwrap_or(returns))))
     }
 
@@ -162,9 +163,14 @@ impl Parts<'_> {
     }
 
     fn clauses(&self, prefix: &str) -> Result<AggregateClauses, SqlError> {
-        let (direct, is_hypothetical) = (self.define.direct, self.flag("hypothetical")?);
+        let direct = self.define.direct;
+        let is_hypothetical = self.flag("hypothetical")?;
+
+        // Check the arguments of an ordered-set or hypothetical-set aggregate.
         let (first, ordered) = self.inputs.split_at(direct.unwrap_or(0));
-        if direct.is_some() && self.new.inputs().any(|own| own.mode == ParameterMode::Variadic) {
+        if direct.is_some()
+            && self.new.inputs().any(|parameter| parameter.mode == ParameterMode::Variadic)
+        {
             return Err(SqlError::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
                 "a variadic ordered-set aggregate must use VARIADIC type ANY",
@@ -176,11 +182,13 @@ impl Parts<'_> {
                 "a hypothetical-set aggregate must have direct arguments matching its aggregated arguments",
             ));
         }
+
+        // Resolve the sort operator for the type of the only argument.
         let sort_operator = match (self.define.names.get("sortop"), &self.inputs[..]) {
             (None, _) => None,
             (Some(name), [ty]) => {
                 let schema =
-                    name.schema().map(|own| quote_ident(&own.text) + ".").unwrap_or_default();
+                    name.schema().map(|schema| quote_ident(&schema.text) + ".").unwrap_or_default();
                 let ty = shardforge_pg_catalog::spelling(self.context, &self.facts.catalog)
                     .type_name(ty);
                 let text = format!("{schema}{}({ty},{ty})", name.name());
@@ -212,15 +220,17 @@ impl Parts<'_> {
         domain: Option<u32>,
     ) -> Result<Option<u32>, SqlError> {
         let Some((oid, ty)) = self.function(key, types)? else { return Ok(None) };
-        let (state, catalog) = (&types[0], &self.facts.catalog);
+        let state = &types[0];
+        let catalog = &self.facts.catalog;
         if sample(&ty).oid() == sample(state).oid()
-            && (domain.is_none() || domain == catalog.routine(oid).and_then(|own| own.domain))
+            && (domain.is_none()
+                || domain == catalog.routine(oid).and_then(|routine| routine.domain))
         {
             return Ok(Some(oid));
         }
         let state = domain
-            .and_then(|own| catalog.type_by_oid(own))
-            .map_or(state.name(), |own| own.descriptor.definition.shown());
+            .and_then(|domain_oid| catalog.type_by_oid(domain_oid))
+            .map_or(state.name(), |user_type| user_type.descriptor.definition.shown());
         let message =
             format!("return type of {what} function {} is not {state}", self.define.names[key]);
         Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
@@ -243,32 +253,40 @@ impl Parts<'_> {
             .any(|key| key.starts_with('m'))
             .then(|| self.steps("m"))
             .transpose()?;
-        if let Some((_, other)) = moving.as_ref().filter(|own| own.1 != returns) {
+        if let Some((_, other)) = moving.as_ref().filter(|moving_steps| moving_steps.1 != returns) {
             return Err(invalid(format!(
                 "moving-aggregate implementation returns type {other}, but plain implementation returns type {returns}"
             )));
         }
-        Ok((RoutineForm::Aggregate(plain, moving.map(|own| own.0)), returns))
+        Ok((RoutineForm::Aggregate(plain, moving.map(|moving_steps| moving_steps.0)), returns))
     }
 
     /// Returns the steps whose attributes begin with `prefix`, and the type of their result.
     fn steps(&self, prefix: &str) -> Result<(Box<AggregateSteps>, DataType), SqlError> {
-        let (key, catalog) = (|name: &str| format!("{prefix}{name}"), &self.facts.catalog);
+        let key = |name: &str| format!("{prefix}{name}");
+        let catalog = &self.facts.catalog;
         let missing = |name: &str| invalid(format!("aggregate {prefix}{name} must be specified"));
+
+        // Resolve the type of the state.
         let state = self.define.types.get(&key("stype")).ok_or_else(|| missing("stype"))?;
         let state = resolve_reference(state, &self.facts)?.without_modifier();
         check_determined(&state, self.new, "transition")?;
         if state.is_pseudo() && !is_generic(&state) && !matches!(state, DataType::Row(_)) {
             return Err(invalid(format!("aggregate transition data type cannot be {state}")));
         }
-        let (clauses, direct) = (self.clauses(prefix)?, self.define.direct.unwrap_or(0));
+        let clauses = self.clauses(prefix)?;
+        let direct = self.define.direct.unwrap_or(0);
         let next_state = |key: &str, what: &str, types: &[DataType]| {
             self.step(key, what, types, clauses.state_domain)
         };
+
+        // The transition function takes the state and the aggregated arguments, but not the direct ones.
         let [all, types] =
             [0, direct].map(|at| [std::slice::from_ref(&state), &self.inputs[at..]].concat());
         let transition =
             next_state(&key("sfunc"), "transition", &types)?.ok_or_else(|| missing("sfunc"))?;
+
+        // A plain aggregate may have a combine function. A moving one needs an inverse transition function.
         let shortcut = match prefix {
             "" => next_state("combinefunc", "combine", &[state.clone(), state.clone()])?,
             _ => Some(
@@ -277,12 +295,15 @@ impl Parts<'_> {
             ),
         };
         if !prefix.is_empty()
-            && shortcut.is_some_and(|own| catalog.is_strict(own) != catalog.is_strict(transition))
+            && shortcut
+                .is_some_and(|inverse| catalog.is_strict(inverse) != catalog.is_strict(transition))
         {
             return Err(invalid(
                 "strictness of aggregate's forward and inverse transition functions must match",
             ));
         }
+
+        // Without an initial value, a strict transition function takes the first input as its state.
         let initial = self.define.texts.get(&key("initcond")).cloned();
         if initial.is_none()
             && catalog.is_strict(transition)
@@ -295,11 +316,14 @@ impl Parts<'_> {
         if !is_generic(&state) {
             self.value(&key("initcond"), &state)?;
         }
+
+        // The final function takes the state and the direct arguments, or all arguments with FINALFUNC_EXTRA.
         let has_extra = self.flag(&key("finalfunc_extra"))?;
         let (finish, returns) = self
             .function(&key("finalfunc"), if has_extra { &all[..] } else { &all[..=direct] })?
             .unzip();
-        let (hints, state_uses) = (self.hints(prefix)?, clauses.state_domain.or(state.user_oid()));
+        let hints = self.hints(prefix)?;
+        let state_uses = clauses.state_domain.or(state.user_oid());
         let steps = AggregateSteps {
             transition,
             state: state.oid(),
@@ -317,7 +341,7 @@ impl Parts<'_> {
     fn hints(&self, prefix: &str) -> Result<(char, i32), SqlError> {
         let key = format!("{prefix}finalfunc_modify");
         let modify =
-            match self.define.texts.get(&key).map(|own| own.to_ascii_lowercase()).as_deref() {
+            match self.define.texts.get(&key).map(|text| text.to_ascii_lowercase()).as_deref() {
                 None if self.define.direct.is_some() => 'w',
                 None | Some("read_only") => 'r',
                 Some("shareable") => 's',
@@ -350,7 +374,7 @@ impl Parts<'_> {
         let estimator = |key: &str| estimator(key, names.get(key), &returns);
         let hints = OperatorHints {
             related: ["commutator", "negator"]
-                .map(|key| names.get(key).map(|own| own.name().text.clone())),
+                .map(|key| names.get(key).map(|operator_name| operator_name.name().text.clone())),
             estimators: [estimator("restrict")?, estimator("join")?],
             joins: [self.flag("hashes")?, self.flag("merges")?],
         };
@@ -359,7 +383,9 @@ impl Parts<'_> {
 
     /// A cast applies to all statements of its database. So the role must own one of its types.
     fn cast(&self) -> Result<(RoutineForm, DataType), SqlError> {
-        let (from, to, catalog) = (&self.inputs[0], &self.inputs[1], &self.facts.catalog);
+        let from = &self.inputs[0];
+        let to = &self.inputs[1];
+        let catalog = &self.facts.catalog;
         let refused =
             |message: &str| Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
         if let Some(ty) = self.inputs.iter().find(|ty| {
@@ -372,11 +398,17 @@ impl Parts<'_> {
         }
         let is_owned = |oid| self.context.authorize(catalog, Operation::Own, oid).is_ok();
         if !self.context.authority(catalog).is_superuser()
-            && !self.new.inputs().filter_map(|own| own.domain.or(own.ty.user_oid())).any(is_owned)
+            && !self
+                .new
+                .inputs()
+                .filter_map(|parameter| parameter.domain.or(parameter.ty.user_oid()))
+                .any(is_owned)
         {
             return Err(self.context.denied(format!("must be owner of type {from} or type {to}")));
         }
-        let domain = self.new.inputs().position(|own| own.domain.is_some());
+
+        // As in PostgreSQL, a cast from or to a domain is accepted with a warning.
+        let domain = self.new.inputs().position(|parameter| parameter.domain.is_some());
         if let Some(side) = domain.map(|at| ["source", "target"][at]) {
             let message = format!("cast will be ignored because the {side} data type is a domain");
             self.context.notice(
@@ -384,17 +416,21 @@ impl Parts<'_> {
                 SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message),
             );
         }
+
+        // The types must differ, and have no built-in or user-defined cast yet.
         if self.new.declared_oids().min() == self.new.declared_oids().max() {
             return refused("source data type and target data type are the same");
         }
         if domain.is_none() && cast_context(from, to).is_some()
-            || catalog.operators(self.new.database).any(|own| own.is_named_like(self.new))
+            || catalog.operators(self.new.database).any(|operator| operator.is_named_like(self.new))
         {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,
                 format!("cast from type {from} to type {to} already exists"),
             ));
         }
+
+        // Resolve how the cast converts a value, and in which contexts it applies.
         let function = if self.flag("binary")? {
             Some(self.relabel(from, to)?)
         } else {
@@ -416,7 +452,13 @@ impl Parts<'_> {
             one.oid() == other.oid()
                 || [one, other].iter().all(|ty| matches!(ty, DataType::Text | DataType::Varchar(_)))
         };
-        let given = self.define.arguments.iter().map(|own| resolve_reference(&own.ty, &self.facts));
+
+        // Check the listed argument types. Without a list, the function takes only the source type.
+        let given = self
+            .define
+            .arguments
+            .iter()
+            .map(|argument| resolve_reference(&argument.ty, &self.facts));
         let mut types = given.collect::<Result<Vec<_>, _>>()?;
         match &types[..] {
             [] => types.push(from.clone()),
@@ -434,6 +476,8 @@ impl Parts<'_> {
             }
             _ => return refused("cast function must take one to three arguments"),
         }
+
+        // The function must return the target type.
         let (function, returns) = self.function("function", &types)?.unzip();
         if returns.is_some_and(|ty| !is_same(&ty, to)) {
             return refused(

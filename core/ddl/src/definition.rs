@@ -38,7 +38,8 @@ pub(crate) fn resolve_with(
     kind: StoredKind<'_>,
     literals: &NewTable<'_>,
 ) -> Result<Defined, SqlError> {
-    let (context, facts) = (literals.context, PlanFacts::held(literals.context)?);
+    let context = literals.context;
+    let facts = PlanFacts::held(literals.context)?;
     // Positions refer to the text of the expression, and the client expects those in the whole statement.
     let defined = define(&source.text, kind, Definer::new(&facts, literals)).map_err(|error| {
         error.with(|fields| {
@@ -89,12 +90,13 @@ pub(crate) fn resolve_again(
     context: &ExecContext,
 ) -> Result<Defined, SqlError> {
     let facts = PlanFacts::held(context)?;
-    let (spelling, routines) = (spelling(context, &facts.catalog), Vec::from_iter(stored.uses()));
+    let spelling = spelling(context, &facts.catalog);
+    let routines = Vec::from_iter(stored.uses());
     let definer = Definer { routines: Some(&routines), ..Definer::new(&facts, context) };
     // The printed form names the type of each constant.
     let typed = || {
         printed_expression((stored, StoredKind::Key(before)), false, spelling, definer)
-            .map(|own| own.text)
+            .map(|printed| printed.text)
     };
     let written = || {
         spelling.shown(stored, &Default::default(), &BTreeMap::new(), |name| {

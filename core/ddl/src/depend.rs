@@ -119,7 +119,7 @@ pub(crate) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec
 pub(crate) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
     let search = Search::new(catalog, database, &[]);
     let mut all = Vec::from_iter(search.users_of(oid).into_iter().map(|(object, _)| object));
-    all.sort_by_key(|own| own.order());
+    all.sort_by_key(|object| object.order());
     all
 }
 
@@ -151,7 +151,7 @@ impl<'a> Search<'a> {
 
     /// Returns the tables whose definitions contain an OID.
     fn tables_with(&self, oid: u32) -> impl Iterator<Item = &'a TableDescriptor> {
-        self.mentions.get(&oid).into_iter().flat_map(|own| own.tables.iter().copied())
+        self.mentions.get(&oid).into_iter().flat_map(|mentions| mentions.tables.iter().copied())
     }
 
     /// Adds an object after its dependent objects. The depth of the recursion is that of the search for views on views,
@@ -172,8 +172,10 @@ impl<'a> Search<'a> {
                 object.oid().and_then(|oid| self.catalog.range_of_part(oid)).filter(|_| !is_part);
             let object = whole.map_or(object, Object::Type);
             // So is a member of an extension.
-            let extension = self.members.get(&object).filter(|own| !self.open.contains(own));
-            let (object, is_part) = extension.map_or((object, is_part), |own| (*own, false));
+            let extension =
+                self.members.get(&object).filter(|extension| !self.open.contains(extension));
+            let (object, is_part) =
+                extension.map_or((object, is_part), |extension| (*extension, false));
             self.visit(Target { object, because: Some(target.object), is_part });
         }
         if target.because.is_some() {
@@ -189,6 +191,7 @@ impl<'a> Search<'a> {
             Object::Schema(oid) => self.in_schema(oid),
             Object::Extension(oid) => self.of_extension(oid),
             Object::Relation(oid) => {
+                // Begin with the users. A constraint trigger that names the relation in FROM is a part of it, as are partitions.
                 let mut found = self.users_of(oid);
                 found
                     .iter_mut()
@@ -200,45 +203,52 @@ impl<'a> Search<'a> {
                         .flat_map(|table| table.partitions())
                         .map(|part| (Object::Relation(part.oid), true)),
                 );
-                found.retain(|own| {
-                    !matches!(own.0, Object::Field(..) | Object::Type(_))
+                // The types and fields that contain a stored row type depend on that type, not on the relation.
+                found.retain(|dependent| {
+                    !matches!(dependent.0, Object::Field(..) | Object::Type(_))
                         || !self.catalog.is_stored_type(oid)
                 });
                 found
                     .extend(self.catalog.is_stored_type(oid).then_some((Object::RowOf(oid), true)));
+                // Add the children, the foreign keys that refer to the table or its ancestors, and the owned sequences.
                 found.extend(self.catalog.heirs(oid).map(|child| (Object::Relation(child), false)));
                 let above = self
                     .catalog
                     .table_by_oid(oid)
                     .into_iter()
-                    .flat_map(|own| self.catalog.ancestors(own));
+                    .flat_map(|table| self.catalog.ancestors(table));
                 let others = above
-                    .filter(|own| own.oid == oid || !self.open.contains(&Object::Relation(own.oid)))
-                    .flat_map(|own| self.catalog.references_to(own.oid));
+                    .filter(|ancestor| {
+                        ancestor.oid == oid || !self.open.contains(&Object::Relation(ancestor.oid))
+                    })
+                    .flat_map(|ancestor| self.catalog.references_to(ancestor.oid));
                 found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
                     (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
                 }));
                 found.extend(
-                    self.catalog.sequences_of(oid).map(|own| (Object::Relation(own.oid), true)),
+                    self.catalog
+                        .sequences_of(oid)
+                        .map(|sequence| (Object::Relation(sequence.oid), true)),
                 );
                 found
             }
             Object::Type(oid) => {
                 let mut found = self.users_of(oid);
+                // A range type, its multirange type and their constructors are parts of each other.
                 let whole = self.catalog.range_of_part(oid).unwrap_or(oid);
                 for (user, is_part) in &mut found {
                     *is_part |=
                         user.oid().and_then(|oid| self.catalog.range_of_part(oid)) == Some(whole);
                 }
                 found.push((Object::ArrayOf(oid), true));
-                let typed = self.tables_with(oid).filter(|own| own.of_type == Some(oid));
-                found.extend(typed.map(|own| (Object::Relation(own.oid), false)));
+                let typed = self.tables_with(oid).filter(|table| table.of_type == Some(oid));
+                found.extend(typed.map(|table| (Object::Relation(table.oid), false)));
                 found.extend(self.columns_of(oid, false));
                 found
             }
             Object::ArrayOf(oid) => self.columns_of(oid, true),
             Object::RowOf(oid) => {
-                let types = self.types_with(oid).into_iter().map(|own| (own, false));
+                let types = self.types_with(oid).into_iter().map(|user_type| (user_type, false));
                 types
                     .chain(self.columns_of(oid, false))
                     .chain([(Object::ArrayOf(oid), true)])
@@ -257,34 +267,39 @@ impl<'a> Search<'a> {
     /// Whether an object is a constraint trigger with a table in FROM. It is removed with that table.
     fn is_trigger_from(&self, object: Object, from: u32) -> bool {
         let Object::Part(table, oid) = object else { return false };
-        let mut triggers =
-            self.catalog.table_by_oid(table).into_iter().flat_map(|own| &own.triggers);
-        triggers.any(|own| own.oid == oid && own.clauses.referenced == Some(from))
+        let mut triggers = self
+            .catalog
+            .table_by_oid(table)
+            .into_iter()
+            .flat_map(|descriptor| &descriptor.triggers);
+        triggers.any(|trigger| trigger.oid == oid && trigger.clauses.referenced == Some(from))
     }
 
     /// Returns the foreign keys that need an index of a table.
     fn keys_on(&self, table: u32, index: u32) -> Vec<(Object, bool)> {
-        let keys = self
-            .catalog
-            .references_to(table)
-            .iter()
-            .map(|(own, at)| (own.oid, &own.foreign_keys[*at]));
-        keys.filter(|own| own.1.index == index)
-            .map(|(own, key)| (Object::ForeignKey(own, key.oid), false))
+        let keys =
+            self.catalog.references_to(table).iter().map(|(referring_table, at)| {
+                (referring_table.oid, &referring_table.foreign_keys[*at])
+            });
+        keys.filter(|reference| reference.1.index == index)
+            .map(|(referring_oid, key)| (Object::ForeignKey(referring_oid, key.oid), false))
             .collect()
     }
 
     fn of_extension(&self, oid: u32) -> Vec<(Object, bool)> {
-        let Some(own) = self.catalog.extensions(self.database).find(|own| own.oid == oid) else {
+        let Some(extension) =
+            self.catalog.extensions(self.database).find(|extension| extension.oid == oid)
+        else {
             return Vec::new();
         };
-        let declared = own
+        let declared = extension
             .dependents
             .iter()
             .filter_map(|oid| super::extension::declared(self.catalog, self.database, *oid));
-        let members = self.members.iter().filter(|own| *own.1 == Object::Extension(oid));
-        let declared = declared.chain(members.map(|own| *own.0));
-        let users = super::extension::dependents(self.catalog, own).into_iter();
+        let members =
+            self.members.iter().filter(|membership| *membership.1 == Object::Extension(oid));
+        let declared = declared.chain(members.map(|membership| *membership.0));
+        let users = super::extension::dependents(self.catalog, extension).into_iter();
         users.map(|user| (user, false)).chain(declared.map(|user| (user, true))).collect()
     }
 
@@ -300,16 +315,21 @@ impl<'a> Search<'a> {
         let routines = self
             .catalog
             .routines(self.database)
-            .filter(|own| own.schema == schema.name)
-            .map(|own| (Object::Routine(own.oid), false));
-        let statistics =
-            self.catalog.statistics_objects(self.database).filter(|own| own.1.schema == Some(oid));
+            .filter(|routine| routine.schema == schema.name)
+            .map(|routine| (Object::Routine(routine.oid), false));
+        let statistics = self
+            .catalog
+            .statistics_objects(self.database)
+            .filter(|statistics| statistics.1.schema == Some(oid));
         let extensions = self.catalog.extensions(self.database);
-        let extensions = extensions.filter(|own| own.schema == schema.name);
+        let extensions = extensions.filter(|extension| extension.schema == schema.name);
         relations
-            .chain(extensions.map(|own| (Object::Extension(own.oid), false)))
+            .chain(extensions.map(|extension| (Object::Extension(extension.oid), false)))
             .chain(routines)
-            .chain(statistics.map(|(table, own)| (Object::Part(table.oid, own.oid), false)))
+            .chain(
+                statistics
+                    .map(|(table, statistics)| (Object::Part(table.oid, statistics.oid), false)),
+            )
             .chain(types.map(|definition| (Object::Type(definition.oid), false)))
             .collect()
     }
@@ -317,9 +337,11 @@ impl<'a> Search<'a> {
     /// Returns the objects whose definitions name an object.
     fn users_of(&self, oid: u32) -> Vec<(Object, bool)> {
         let mut found = Vec::new();
-        if let Some(own) = self.mentions.get(&oid) {
-            found.extend(own.queries.iter().copied().map(Object::Relation));
-            found.extend(own.routines.iter().copied().map(Object::Routine));
+
+        // Collect the views, routines and types.
+        if let Some(mentions) = self.mentions.get(&oid) {
+            found.extend(mentions.queries.iter().copied().map(Object::Relation));
+            found.extend(mentions.routines.iter().copied().map(Object::Routine));
         }
         found.extend(self.types_with(oid));
         for table in self.tables_with(oid).filter(|table| table.oid != oid) {
@@ -327,7 +349,8 @@ impl<'a> Search<'a> {
             for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| {
                 column.user_type() != Some(oid) && !(column.is_computed() && table.parent.is_some())
             }) {
-                if column.default.iter().flat_map(|own| own.uses()).any(|used| used == oid) {
+                if column.default.iter().flat_map(|default| default.uses()).any(|used| used == oid)
+                {
                     found.push(if column.is_computed() {
                         Object::Column(table.oid, ordinal(at))
                     } else {
@@ -338,14 +361,16 @@ impl<'a> Search<'a> {
             found.extend(
                 table
                     .parts()
-                    .filter(|(own, .., uses)| {
-                        uses.contains(&oid) && table.original_of(*own).is_none()
+                    .filter(|(part_oid, .., uses)| {
+                        uses.contains(&oid) && table.original_of(*part_oid).is_none()
                     })
                     .map(|part| Object::Part(table.oid, part.0)),
             );
             let mut of_key = mentions::of_partition_key(table);
             found.extend(of_key.any(|used| used == oid).then_some(Object::Relation(table.oid)));
         }
+
+        // The users of an array type also depend on its element type.
         let of_array = self.array_of(oid).map(|array| self.users_of(array)).unwrap_or_default();
         found.into_iter().map(|object| (object, false)).chain(of_array).collect()
     }
@@ -353,24 +378,28 @@ impl<'a> Search<'a> {
     /// Returns the types that name an object. Of a composite type it returns the fields, and of a domain the constraints.
     fn types_with(&self, oid: u32) -> Vec<Object> {
         let mut found = Vec::new();
-        for own in self.mentions.get(&oid).into_iter().flat_map(|own| &own.types) {
-            let TypeShape::Composite(fields) = &own.shape else {
-                let (mut bare, mut checks) = ((*own).clone(), Vec::new());
+        for descriptor in self.mentions.get(&oid).into_iter().flat_map(|mentions| &mentions.types) {
+            let TypeShape::Composite(fields) = &descriptor.shape else {
+                let mut bare = (*descriptor).clone();
+                let mut checks = Vec::new();
                 if let TypeShape::Domain(domain) = &mut bare.shape {
                     checks = std::mem::take(&mut domain.checks);
                 }
                 checks.retain(|check| check.expr.uses().any(|used| used == oid));
                 found.extend(
-                    checks.iter().map(|it| Object::DomainCheck(own.definition.oid, it.oid)),
+                    checks
+                        .iter()
+                        .map(|check| Object::DomainCheck(descriptor.definition.oid, check.oid)),
                 );
-                found
-                    .extend(bare.uses().contains(&oid).then_some(Object::Type(own.definition.oid)));
+                found.extend(
+                    bare.uses().contains(&oid).then_some(Object::Type(descriptor.definition.oid)),
+                );
                 continue;
             };
             for (at, (_, ty)) in fields.iter().enumerate() {
-                let rules = own.field_rules.get(at).copied().unwrap_or_default();
+                let rules = descriptor.field_rules.get(at).copied().unwrap_or_default();
                 if [rules.domain.or(ty.user_oid()), rules.collation].contains(&Some(oid)) {
-                    found.push(Object::Field(own.definition.oid, ordinal(at)));
+                    found.push(Object::Field(descriptor.definition.oid, ordinal(at)));
                 }
             }
         }
@@ -380,13 +409,13 @@ impl<'a> Search<'a> {
     /// Returns the OID of a type's arrays. Definitions contain it for an array of a domain.
     fn array_of(&self, oid: u32) -> Option<u32> {
         Some(self.catalog.type_by_oid(oid)?.descriptor.definition.array_oid)
-            .filter(|own| *own != oid)
+            .filter(|array_oid| *array_oid != oid)
     }
 
     fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
         let array = self.array_of(oid).filter(|_| is_array);
         let mut found = Vec::new();
-        let tables = [oid].into_iter().chain(array).flat_map(|own| self.tables_with(own));
+        let tables = [oid].into_iter().chain(array).flat_map(|type_oid| self.tables_with(type_oid));
         let is_table = |oid| self.catalog.table_by_oid(oid).is_some();
         for table in tables.filter(|table| table.parent.is_none() && is_table(table.oid)) {
             let columns = table.columns.iter().enumerate().filter(|(_, column)| {
@@ -397,7 +426,10 @@ impl<'a> Search<'a> {
                     || array.is_some() && column.rules.domain == array
             });
             let is_key = |at| {
-                table.partitioning.iter().any(|own| own.key.ordinals(table).any(|key| key == at))
+                table
+                    .partitioning
+                    .iter()
+                    .any(|partitioning| partitioning.key.ordinals(table).any(|key| key == at))
             };
             found.extend(columns.map(|(at, _)| {
                 (
@@ -422,6 +454,7 @@ fn ordinal(at: usize) -> u16 {
 
 /// Returns what PostgreSQL calls an object in messages.
 pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: Object) -> String {
+    // Names are shown as by a cast to `regclass` or `regtype`, or as the OID if there is none.
     let name = |ty: &DataType, oid: u32| {
         let shown = shardforge_pg_catalog::name_of(context, ty, oid);
         shown.unwrap_or_else(|| oid.to_string())
@@ -435,17 +468,19 @@ pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
     match object {
         Object::Schema(oid) => format!("schema {}", name(&DataType::Regnamespace, oid)),
         Object::Extension(oid) => {
-            let own = catalog.extensions(context.facts.database.oid).find(|own| own.oid == oid);
-            format!("extension {}", own.map_or("", |own| &own.name))
+            let extension = catalog
+                .extensions(context.facts.database.oid)
+                .find(|extension| extension.oid == oid);
+            format!("extension {}", extension.map_or("", |extension| &extension.name))
         }
         Object::Field(oid, at) => {
-            let field = field_name(catalog, oid, at).map(|own| own.1.text).unwrap_or_default();
+            let field = field_name(catalog, oid, at).map(|names| names.1.text).unwrap_or_default();
             format!("column {field} of composite type {}", name(&DataType::Regtype, oid))
         }
         Object::DomainCheck(domain, oid) => {
             format!(
                 "constraint {}",
-                check_name(catalog, domain, oid).map(|own| own.1.text).unwrap_or_default()
+                check_name(catalog, domain, oid).map(|names| names.1.text).unwrap_or_default()
             )
         }
         Object::RowOf(oid) | Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
@@ -453,17 +488,17 @@ pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
         Object::Column(table, at) => column(table, at),
         Object::Routine(oid) => catalog
             .routine(oid)
-            .map(|own| match (own.kind(), &own.parameters[..]) {
+            .map(|routine| match (routine.kind(), &routine.parameters[..]) {
                 ("cast", [from, to]) => format!("cast from {} to {}", from.ty, to.ty),
                 ("operator", _) => {
-                    format!("operator {}", routine_signature(context, own).replacen('"', "", 2))
+                    format!("operator {}", routine_signature(context, routine).replacen('"', "", 2))
                 }
-                (kind, _) if own.form.linguistic_kind().is_some() => format!(
+                (kind, _) if routine.form.linguistic_kind().is_some() => format!(
                     "{kind} {}",
                     shardforge_pg_catalog::scope(context, catalog)
-                        .qualified(&own.schema, &own.name)
+                        .qualified(&routine.schema, &routine.name)
                 ),
-                _ => format!("function {}", routine_signature(context, own)),
+                _ => format!("function {}", routine_signature(context, routine)),
             })
             .unwrap_or_default(),
         Object::Part(table, oid) => match catalog
@@ -473,8 +508,12 @@ pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             Some((_, "statistics object", ..)) => {
                 super::statistics::shown(shardforge_pg_catalog::scope(context, catalog), oid)
             }
-            Some((_, kind, own, _)) if kind != "index" => {
-                format!("{kind} {own} on {} {}", word(table), name(&DataType::Regclass, table))
+            Some((_, kind, part_name, _)) if kind != "index" => {
+                format!(
+                    "{kind} {part_name} on {} {}",
+                    word(table),
+                    name(&DataType::Regclass, table)
+                )
             }
             _ => format!("index {}", name(&DataType::Regclass, oid)),
         },
@@ -503,7 +542,7 @@ pub(crate) fn check_whole(
         let whole = root.oid().and_then(|oid| catalog.range_of_part(oid)).map(Object::Type);
         let whole = whole.or(members.get(root).copied());
         if let Some(whole) = whole.filter(|whole| !roots.contains(whole)) {
-            let [part, whole] = [*root, whole].map(|own| describe(context, catalog, own));
+            let [part, whole] = [*root, whole].map(|object| describe(context, catalog, object));
             let message = format!("cannot drop {part} because {whole} requires it");
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
                 .hint(format!("You can drop {whole} instead.")));
@@ -516,16 +555,16 @@ pub(crate) fn check_whole(
 pub(crate) fn field_name(catalog: &Catalog, oid: u32, at: u16) -> Option<(ObjectName, Name)> {
     let DataType::Row(row) = &catalog.type_by_oid(oid)?.ty else { return None };
     let [schema, ty, field] = [&row.schema, &row.name, &row.fields.get(usize::from(at))?.0]
-        .map(|own| Name::new(own, true, 0));
+        .map(|text| Name::new(text, true, 0));
     Some((ObjectName { parts: vec![schema, ty] }, field))
 }
 
 /// Returns the names of a domain and of its constraint with an OID.
 pub(crate) fn check_name(catalog: &Catalog, domain: u32, oid: u32) -> Option<(ObjectName, Name)> {
-    let own = &catalog.type_by_oid(domain)?.descriptor.definition;
-    let check = super::comment::checks_of(catalog, domain).iter().find(|own| own.oid == oid)?;
+    let definition = &catalog.type_by_oid(domain)?.descriptor.definition;
+    let check = super::comment::checks_of(catalog, domain).iter().find(|check| check.oid == oid)?;
     let [schema, ty, check] =
-        [&own.schema, &own.name, &check.name].map(|own| Name::new(own, true, 0));
+        [&definition.schema, &definition.name, &check.name].map(|text| Name::new(text, true, 0));
     Some((ObjectName { parts: vec![schema, ty] }, check))
 }
 
@@ -540,6 +579,7 @@ pub(crate) fn report(
     targets: &[Target],
     cascade: bool,
 ) -> Result<(), SqlError> {
+    // Parts are dropped silently. Each other dependent object gets one line, up to a limit.
     let reported: Vec<&Target> =
         targets.iter().rev().filter(|t| t.because.is_some() && !t.is_part).collect();
     let Some(first) = reported.first() else { return Ok(()) };
@@ -562,6 +602,8 @@ pub(crate) fn report(
         lines.push(format!("and {left} other {objects} (see server log for list)"));
     }
     let detail = lines.join("\n");
+
+    // With CASCADE the lines form a notice, and otherwise the detail of an error.
     if cascade {
         let notice = match reported.len() {
             1 => SqlError::new(sqlstate::SUCCESS, line(&first)),

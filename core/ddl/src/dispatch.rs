@@ -27,7 +27,8 @@ use shardforge_value::types::DataType;
 
 /// Runs a statement that changes the catalog. Returns its command tag.
 pub async fn run(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
-    if matches!(statement, Statement::Object(own) if matches!(**own, ObjectStatement::Do(_))) {
+    if matches!(statement, Statement::Object(object_statement) if matches!(**object_statement, ObjectStatement::Do(_)))
+    {
         return Box::pin(perform(statement, context)).await;
     }
     context
@@ -52,9 +53,9 @@ pub fn run_planned<'a>(
             Statement::CreateTableAs(create) if plan.plan.root.target().is_none() => {
                 table_as::create_from(create, plan, context).await?
             }
-            Statement::Object(own)
+            Statement::Object(object_statement)
                 if let ObjectStatement::CreateMaterialized { view, if_not_exists, with_data } =
-                    &**own =>
+                    &**object_statement =>
             {
                 materialized::create(view, *if_not_exists, *with_data, Some(plan), context).await?
             }
@@ -145,10 +146,13 @@ fn may_restrict(statement: &Statement) -> bool {
 
 async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
     let tag = statement.properties().tag;
+
+    // Handle the statements that do not write the catalog. DO continues below.
     match statement {
         Statement::Vacuum(vacuum) => return self::vacuum(vacuum, context, "VACUUM").await,
         Statement::Analyze(vacuum) => return self::vacuum(vacuum, context, "ANALYZE").await,
-        Statement::Object(own) if matches!(**own, ObjectStatement::Do(_)) => {}
+        Statement::Object(object_statement)
+            if matches!(**object_statement, ObjectStatement::Do(_)) => {}
         Statement::Lock(lock) => {
             lock_table::lock_tables(lock, context).await?;
             return Ok(tag.to_owned());
@@ -160,6 +164,7 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
         }
     }
 
+    // A statement for tables may name a view instead.
     if Box::pin(super::alter_view::run(statement, context)).await? {
         return Ok(tag.to_owned());
     }
@@ -173,7 +178,9 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
         Statement::CreateSequence(create) => sequence::create(create, context).await?,
         Statement::CreateRole(role) => super::role::define(role, context).await?,
         Statement::CreateSchema(create) => schema::create(create, context).await?,
-        Statement::Object(own) => return Box::pin(object(own, context)).await,
+        Statement::Object(object_statement) => {
+            return Box::pin(object(object_statement, context)).await;
+        }
         Statement::CreateEnum(create) => enumeration::create(create, context).await?,
         Statement::CreateView(create) => view::create(create, context).await?,
         Statement::CreateTableAs(create) => return table_as::create(create, context).await,
@@ -192,6 +199,8 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
         }
         other => return Err(SqlError::unsupported(other.properties().tag)),
     }
+
+    // The command tag omits these suffixes.
     Ok(tag.trim_end_matches(" CONCURRENTLY").trim_end_matches(" ... DETACH").to_owned())
 }
 
@@ -240,10 +249,12 @@ async fn object(
         ObjectStatement::CreateRoutine(create) => routine::create(create, context).await?,
         ObjectStatement::AlterRoutine(name, how) => routine::alter(name, how, context).await?,
         ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
-        ObjectStatement::Linguistic(own) => Box::pin(super::linguistic::run(own, context)).await?,
+        ObjectStatement::Linguistic(linguistic_statement) => {
+            Box::pin(super::linguistic::run(linguistic_statement, context)).await?
+        }
         ObjectStatement::ChangeOperator(name, all) => define::change(name, all, context).await?,
         ObjectStatement::Extension(name, how) => extension::alter(name, how, context).await?,
-        ObjectStatement::DefineRoutine(own) => define::create(own, context).await?,
+        ObjectStatement::DefineRoutine(definition) => define::create(definition, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
             routine::drop(names, options, context).await?
         }
@@ -281,16 +292,26 @@ async fn object(
         ObjectStatement::SetDefault { database, role, setting, .. } => {
             database::set_default(database.as_ref(), role.as_ref(), setting, context).await?
         }
-        ObjectStatement::AlterSystem(own) => super::system::alter(own.as_ref(), context).await?,
-        ObjectStatement::Publication(own) => Box::pin(publication::run(own, context)).await?,
-        ObjectStatement::Subscription(own) => Box::pin(subscription::run(own, context)).await?,
+        ObjectStatement::AlterSystem(setting) => {
+            super::system::alter(setting.as_ref(), context).await?
+        }
+        ObjectStatement::Publication(publication_statement) => {
+            Box::pin(publication::run(publication_statement, context)).await?
+        }
+        ObjectStatement::Subscription(subscription_statement) => {
+            Box::pin(subscription::run(subscription_statement, context)).await?
+        }
         ObjectStatement::MoveAll(_, owners) => check_roles(owners, context).await?,
-        ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
-        ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,
+        ObjectStatement::CreateRange(name, attributes) => {
+            super::range::create(name, attributes, context).await?
+        }
+        ObjectStatement::Statistics(statistics_statement) => {
+            super::statistics::run(statistics_statement, context).await?
+        }
         ObjectStatement::Cluster(on, index) => {
             super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?
         }
-        ObjectStatement::DropAbsent(own) => super::absent::drop(own, context).await?,
+        ObjectStatement::DropAbsent(dropped) => super::absent::drop(dropped, context).await?,
         ObjectStatement::AttachIndex(name, copy) => {
             partition::attach_index([name, copy], context).await?
         }
@@ -305,7 +326,7 @@ async fn check_roles(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
-    all.iter().try_for_each(|own| names::role(context, &catalog, own).map(|_| ()))
+    all.iter().try_for_each(|role_name| names::role(context, &catalog, role_name).map(|_| ()))
 }
 
 async fn security(statement: &SecurityStatement, context: &ExecContext) -> Result<(), SqlError> {

@@ -27,8 +27,11 @@ pub(crate) async fn create(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let facts = PlanFacts::of(context).await?;
-    let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts));
+    let base = storable(&definition.ty, &facts)?;
+    let rules = rules_in(&definition.ty, &facts);
     names::hold_type(context, rules.domain.or(base.user_oid())).await?;
+
+    // The constraints of a domain are bound as those of a table with one column.
     let mut table = DomainDefinition::table_for(
         &name.name().text,
         &base,
@@ -39,7 +42,10 @@ pub(crate) async fn create(
         super::tuning::set_column(&mut declared, setting, context)
             .map_err(SqlError::without_position)?;
     }
-    let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
+
+    // Collect the constraints. A domain over another domain begins with the default of that one.
+    let mut not_null = false;
+    let mut default = default_of(rules, &facts.catalog);
     for constraint in &definition.constraints {
         match &constraint.kind {
             ColumnConstraintKind::Null => {}
@@ -105,15 +111,16 @@ pub(crate) async fn create_composite(
     definitions: &[(Name, FieldType)],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (mut fields, mut rules) = (Vec::<(String, DataType)>::new(), Vec::new());
+    let mut fields = Vec::<(String, DataType)>::new();
+    let mut rules = Vec::new();
     for (field, ty) in definitions {
         if fields.iter().any(|(other, _)| *other == field.text) {
             let message = format!("column \"{field}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
         }
-        let (ty, own) = field_type(ty, context).await?;
+        let (ty, field_rules) = field_type(ty, context).await?;
         fields.push((field.text.clone(), ty));
-        rules.push(own);
+        rules.push(field_rules);
         check_count(&fields)?;
     }
     insert(name, TypeShape::Composite(fields), TypeRules::of_fields(rules.into_iter()), context)
@@ -127,9 +134,12 @@ pub(crate) async fn field_type(
 ) -> Result<(DataType, TypeRules), SqlError> {
     let (name, collation) = declared;
     let facts = PlanFacts::of(context).await?;
-    let (ty, mut rules) = (storable(name, &facts)?, rules_in(name, &facts));
-    rules.collation =
-        collation.as_ref().map(|own| super::collation::named(own, &ty, context)).transpose()?;
+    let ty = storable(name, &facts)?;
+    let mut rules = rules_in(name, &facts);
+    rules.collation = collation
+        .as_ref()
+        .map(|collation_name| super::collation::named(collation_name, &ty, context))
+        .transpose()?;
     context.named_objects.borrow_mut().extend(rules.collation);
     check_nesting(&ty)?;
     names::hold_type(context, rules.domain.or(ty.user_oid())).await.map(|()| (ty, rules))
@@ -151,7 +161,8 @@ async fn insert(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let schema = super::temporary::schema_by_name(context, name).await?;
-    let (catalog, name) = (context.open.catalog().await?, name.name().text.clone());
+    let catalog = context.open.catalog().await?;
+    let name = name.name().text.clone();
     enumeration::check_free(context, &catalog, &schema, &name)?;
     names::hold_schema(context, &schema).await?;
     let definition = EnumType {

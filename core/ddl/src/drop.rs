@@ -71,10 +71,13 @@ pub(crate) async fn drop_objects(
         let located = locate(catalog)?;
         depend::check_whole(context, catalog, &located.0).map(|()| located)
     };
+
+    // Find the objects and lock them. Start again if the set of objects has changed meanwhile.
     for _ in 0..BINDS_MAX {
         let catalog = context.open.catalog().await?;
         let (roots, missing) = locate(&catalog)?;
         let targets = depend::targets(&catalog, database, &roots);
+        // Without CASCADE, fail before any lock is awaited.
         if !cascade {
             depend::report(context, &catalog, &targets, false)?;
         }
@@ -96,6 +99,7 @@ pub(crate) async fn drop_objects(
             again == roots && depend::targets(&now, database, &again) == targets
         };
         let (true, Some(locked)) = (is_current, locked) else { continue };
+        // All objects are locked. Send the notices, and remove the objects.
         for notice in missing {
             context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, notice));
         }
@@ -142,11 +146,11 @@ pub(crate) async fn remove_temporary(
     let catalog = context.open.catalog().await?;
     let targets = depend::targets(&catalog, context.facts.database.oid, roots);
     comment::remove(context, &catalog, &targets).await?;
-    for oid in targets.iter().filter_map(|own| own.object.oid()) {
+    for oid in targets.iter().filter_map(|target| target.object.oid()) {
         let of = (context.facts.database.oid, oid, None);
         if catalog.security.protections.get(&of).is_some() {
-            super::grant::edit(of, context, |own| {
-                *own = Protection { of, ..Protection::default() };
+            super::grant::edit(of, context, |protection| {
+                *protection = Protection { of, ..Protection::default() };
                 Ok(())
             })
             .await?;
@@ -160,7 +164,8 @@ pub(crate) async fn remove_temporary(
 
 /// Returns the objects that a statement names, and a notice for each one that does not exist.
 fn locate(dropped: &Drop, context: &ExecContext, catalog: &Catalog) -> Result<Located, SqlError> {
-    let (mut roots, mut missing) = (Vec::new(), Vec::new());
+    let mut roots = Vec::new();
+    let mut missing = Vec::new();
     for name in &dropped.names {
         let found = match find(dropped.kind, name, context, catalog) {
             Err(error) if error.state == sqlstate::INVALID_SCHEMA_NAME && dropped.if_exists => {
@@ -209,8 +214,9 @@ fn find(
             Ok(found.map(|schema| Object::Schema(schema.oid)))
         }
         ObjectKind::Extension => {
-            let found = catalog.extensions(database).find(|own| own.name == name.name().text);
-            Ok(found.map(|own| Object::Extension(own.oid)))
+            let found =
+                catalog.extensions(database).find(|extension| extension.name == name.name().text);
+            Ok(found.map(|extension| Object::Extension(extension.oid)))
         }
         ObjectKind::Domain | ObjectKind::Type => {
             let found = names::find_type(context, catalog, name)?;
@@ -223,6 +229,7 @@ fn find(
             Ok(found.map(|known| Object::Type(known.definition.oid)))
         }
         _ => match (kind, names::find(context, catalog, name)?) {
+            // A relation must be of the kind that the statement names.
             (_, found @ Some(relation)) if names::kind_of(relation) == word(kind) => {
                 if let Some(Relation::Sequence(sequence)) = found {
                     check_identity(catalog, sequence)?;
@@ -230,6 +237,7 @@ fn find(
                 Ok(found.map(|relation| Object::Relation(relation.oid())))
             }
             (_, Some(other)) => Err(wrong_kind(word(kind), other)),
+            // A view of `pg_catalog` is not stored as a relation, and cannot be dropped.
             (_, None) => {
                 let schema = name.schema().map_or(PG_CATALOG, |schema| &schema.text);
                 match pg_catalog::view(schema, &name.name().text) {
@@ -254,7 +262,9 @@ fn check_identity(catalog: &Catalog, sequence: &SequenceDescriptor) -> Result<()
     else {
         return Ok(());
     };
-    let (name, column, table) = (&sequence.name, &column.name, &table.name);
+    let name = &sequence.name;
+    let column = &column.name;
+    let table = &table.name;
     let message =
         format!("cannot drop sequence {name} because column {column} of table {table} requires it");
     Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
@@ -326,15 +336,18 @@ async fn lock_targets(
     let is_target = |oid| all.contains(&Object::Relation(oid));
     let is_view = |oid| catalog.view_by_oid(oid).is_some();
     let field = |oid, at| depend::field_name(catalog, oid, at).map(Held::Field);
-    let check = |oid, own| depend::check_name(catalog, oid, own).map(Held::DomainCheck);
-    let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));
+    let check = |oid, check_oid| depend::check_name(catalog, oid, check_oid).map(Held::DomainCheck);
+    let database = context.facts.database.oid;
+    let mut held = Vec::with_capacity(targets.len());
     for target in targets {
         let locked = match target.object {
+            // Array types and row types have no descriptor of their own.
             Object::ArrayOf(_) | Object::RowOf(_) => continue,
             Object::Field(oid, at) => lock::user_type(context, oid).await?.and(field(oid, at)),
-            Object::DomainCheck(oid, own) => {
-                lock::user_type(context, oid).await?.and(check(oid, own))
+            Object::DomainCheck(oid, check_oid) => {
+                lock::user_type(context, oid).await?.and(check(oid, check_oid))
             }
+            // These parts are removed with their table.
             Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
                 if is_target(table) =>
             {
@@ -343,6 +356,7 @@ async fn lock_targets(
             Object::Default(oid, _) | Object::Part(oid, _) if is_view(oid) => {
                 Some(Held::OfView(oid, target.object))
             }
+            // A part of a table that stays needs the lock of that table.
             Object::Column(table, _) | Object::Default(table, _) | Object::Part(table, _) => {
                 lock::table(context, table)
                     .await?
@@ -354,22 +368,26 @@ async fn lock_targets(
             }
             Object::Extension(oid) => {
                 let find = |now: &Catalog| {
-                    Ok(now.extensions(database).find(|own| own.oid == oid).cloned())
+                    Ok(now.extensions(database).find(|extension| extension.oid == oid).cloned())
                 };
                 lock::bind(context, find).await?.map(Held::Extension)
             }
             Object::ForeignKey(table, key) => {
                 lock::table(context, table).await?.map(|_| Held::ForeignKey(table, key))
             }
-            Object::Schema(oid) => match catalog.schemas(database).find(|own| own.oid == oid) {
+            Object::Schema(oid) => match catalog.schemas(database).find(|schema| schema.oid == oid)
+            {
                 Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
                 None => None,
             },
             Object::Type(oid) => lock::user_type(context, oid).await?.map(Held::Type),
             Object::Relation(oid) => match catalog.relation_by_oid(oid) {
                 Some(Relation::Table(table)) if table.parent.is_some() => {
-                    let parent =
-                        table.parent.as_ref().map(|own| own.oid).filter(|own| !is_target(*own));
+                    let parent = table
+                        .parent
+                        .as_ref()
+                        .map(|link| link.oid)
+                        .filter(|parent_oid| !is_target(*parent_oid));
                     lock_partition(table, parent, context).await?
                 }
                 found => lock_relation(found, oid, context).await?,
@@ -418,8 +436,9 @@ async fn lock_partition(
 }
 
 async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError> {
-    let tables =
-        all.iter().filter_map(|own| if let Held::Table(it) = own { Some(it) } else { None });
+    let tables = all
+        .iter()
+        .filter_map(|held| if let Held::Table(table) = held { Some(table) } else { None });
     lock::fence_all(context, tables.collect()).await?;
     let mut has_changed = false;
     for held in all {
@@ -430,8 +449,8 @@ async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError>
             Held::Field(_) | Held::DomainCheck(_) | Held::Part(_, Object::Column(..))
         );
         match held {
-            Held::Table(own) if has_changed => {
-                remove(context, &Held::Partition(own.value.oid, None)).await?
+            Held::Table(table) if has_changed => {
+                remove(context, &Held::Partition(table.value.oid, None)).await?
             }
             _ => remove(context, held).await?,
         }
@@ -523,7 +542,8 @@ async fn remove_locked_sequence(
     context: &ExecContext,
     locked: &Locked<SequenceDescriptor>,
 ) -> Result<(), SqlError> {
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
     let sequence = &locked.value;
     rows::delete(txn, locked).await?;
     let value = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
@@ -560,10 +580,10 @@ async fn remove_part(
             }
         }
         Object::Part(_, oid) => {
-            change.new.checks.retain(|own| own.oid != oid);
-            change.new.triggers.retain(|own| own.oid != oid);
-            change.new.tuning.statistics.retain(|own| own.oid != oid);
-            if let Some(at) = change.new.indexes.iter().position(|own| own.oid == oid) {
+            change.new.checks.retain(|check| check.oid != oid);
+            change.new.triggers.retain(|trigger| trigger.oid != oid);
+            change.new.tuning.statistics.retain(|statistics| statistics.oid != oid);
+            if let Some(at) = change.new.indexes.iter().position(|index| index.oid == oid) {
                 change.remove_index(at).await?;
             }
         }

@@ -18,13 +18,18 @@ use shardforge_value::types::enums::{EnumLabel, EnumType};
 const LABEL_BYTES_MAX: usize = 63;
 
 pub(crate) async fn create(create: &CreateEnum, context: &ExecContext) -> Result<(), SqlError> {
+    // Choose the schema, and check that the name is free in it.
     let schema = super::temporary::schema_by_name(context, &create.name).await?;
     let catalog = context.open.catalog().await?;
     let name = &create.name.name().text;
     check_free(context, &catalog, &schema, name)?;
-    let (oid, array_oid) = (context.new_number().await?, context.new_number().await?);
-    let (labels, name) = (Vec::with_capacity(create.labels.len()), name.clone());
+    let oid = context.new_number().await?;
+    let array_oid = context.new_number().await?;
+    let labels = Vec::with_capacity(create.labels.len());
+    let name = name.clone();
     let mut definition = EnumType { oid, array_oid, schema, name, labels };
+
+    // Add the labels in their order. A duplicate gets the error of PostgreSQL's unique index.
     let mut seen = BTreeSet::new();
     for label in &create.labels {
         check_label(label)?;
@@ -36,8 +41,11 @@ pub(crate) async fn create(create: &CreateEnum, context: &ExecContext) -> Result
         }
         add(context, &mut definition, usize::MAX, label).await?;
     }
+
+    // Keep the schema from being dropped, and store the type.
     names::hold_schema(context, &definition.schema).await?;
-    let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
+    let database = context.facts.database.oid;
+    let owner = context.facts.user.oid;
     insert(
         context,
         &TypeDescriptor {
@@ -108,6 +116,7 @@ pub(crate) async fn alter(
     change: &ObjectChange,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // Lock the type, and change a copy of its descriptor.
     let find = |catalog: &Catalog| match names::find_type(context, catalog, name)? {
         Some(ty) => Ok(Some(ty)),
         None => {
@@ -140,6 +149,7 @@ pub(crate) async fn alter(
             if position(label).is_ok() {
                 return names::skip_or_fail(context, exists(label), *if_not_exists);
             }
+            // The new label stands before or after its neighbour, or else at the end.
             let at = match neighbour {
                 Some(place) => position(&place.label)? + usize::from(!place.is_before),
                 None => usize::MAX,

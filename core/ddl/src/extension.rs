@@ -29,8 +29,11 @@ pub(crate) async fn create(
     create: &CreateExtension,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (name, database) = (&create.name.text, context.facts.database.oid);
+    let name = &create.name.text;
+    let database = context.facts.database.oid;
     let catalog = context.open.catalog().await?;
+
+    // `plpgsql` is always installed.
     if name == "plpgsql" || catalog.extensions(database).any(|known| known.name == *name) {
         let message = format!("extension \"{name}\" already exists");
         if !create.if_not_exists {
@@ -53,15 +56,20 @@ pub(crate) async fn create(
         let error = context.denied(format!("permission denied to create extension \"{name}\""));
         return Err(error.hint("Must be superuser to create this extension."));
     }
+
+    // The schema must have no routine with the signature of a function of the extension.
     let schema = match &create.schema {
         Some(schema) => schema.text.clone(),
         None => names::schema_for_new(context, &catalog, &names::single(name))?,
     };
-    if let Some(own) = enter_schema(name, &schema, context).await? {
-        return Err(super::routine::already_exists(&own));
+    if let Some(routine) = enter_schema(name, &schema, context).await? {
+        return Err(super::routine::already_exists(&routine));
     }
+
+    // Store the extension with its summary as the comment. The key of the row detects a concurrent CREATE.
     let oid = context.new_number().await?;
-    let (name, (dependents, members)) = (name.clone(), Default::default());
+    let name = name.clone();
+    let (dependents, members) = Default::default();
     let extension = ExtensionDescriptor { oid, database, name, schema, dependents, members };
     let name = &extension.name;
     match rows::insert_described(&context.open.txn, &extension).await {
@@ -83,7 +91,9 @@ async fn enter_schema(
     names::hold_schema(context, schema).await?;
     let catalog = context.open.catalog().await?;
     let mut routines = catalog.routines(context.facts.database.oid);
-    Ok(routines.find(|own| own.schema == schema && repeats_member(own, extension)).cloned())
+    Ok(routines
+        .find(|routine| routine.schema == schema && repeats_member(routine, extension))
+        .cloned())
 }
 
 pub(crate) async fn alter(
@@ -91,14 +101,19 @@ pub(crate) async fn alter(
     change: &ExtensionChange,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (before, database) = (context.open.catalog().await?, context.facts.database.oid);
-    let object = if let ExtensionChange::Dependent(_, own, _) = change {
-        Some(owned(own, &before, context)?)
+    let before = context.open.catalog().await?;
+    let database = context.facts.database.oid;
+
+    // DEPENDS ON EXTENSION needs an object that the role owns.
+    let object = if let ExtensionChange::Dependent(_, target, _) = change {
+        Some(owned(target, &before, context)?)
     } else {
         None
     };
+
+    // Lock the extension, and change a copy of its descriptor.
     let find = |catalog: &Catalog| {
-        Ok(catalog.extensions(database).find(|own| own.name == name.text).cloned())
+        Ok(catalog.extensions(database).find(|extension| extension.name == name.text).cloned())
     };
     let Some(locked) = lock::bind(context, find).await? else {
         return Err(SqlError::new(
@@ -106,9 +121,14 @@ pub(crate) async fn alter(
             format!("extension \"{name}\" does not exist"),
         ));
     };
-    let (catalog, mut new) = (context.open.catalog().await?, (*locked.value).clone());
-    let version = EXTENSIONS.iter().find(|own| own.0 == name.text).map_or("", |own| own.1);
+    let catalog = context.open.catalog().await?;
+    let mut new = (*locked.value).clone();
+    let version = EXTENSIONS
+        .iter()
+        .find(|available| available.0 == name.text)
+        .map_or("", |available| available.1);
     match change {
+        // Each extension has only one version.
         ExtensionChange::Update(Some(to)) if to != version => {
             let message = format!(
                 "extension \"{name}\" has no update path from version \"{version}\" to version \"{to}\""
@@ -126,8 +146,8 @@ pub(crate) async fn alter(
                 )
                 .hint("Remove them with ALTER EXTENSION … DROP first."));
             }
-            if let Some(own) = enter_schema(&name.text, &to.text, context).await? {
-                let shown = depend::describe(context, &catalog, Object::Routine(own.oid));
+            if let Some(routine) = enter_schema(&name.text, &to.text, context).await? {
+                let shown = depend::describe(context, &catalog, Object::Routine(routine.oid));
                 let shown = shown.replacen(&format!("{to}."), "", 1);
                 let message = format!("{shown} already exists in schema \"{to}\"");
                 return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
@@ -138,8 +158,10 @@ pub(crate) async fn alter(
             Box::pin(change_member(&mut new, target, *adds, context)).await?
         }
         ExtensionChange::Dependent(.., depends) => {
-            new.dependents
-                .retain(|own| Some(*own) != object && declared(&catalog, database, *own).is_some());
+            // Also drop the entries of objects that no longer exist.
+            new.dependents.retain(|dependent| {
+                Some(*dependent) != object && declared(&catalog, database, *dependent).is_some()
+            });
             new.dependents.extend(object.filter(|_| *depends));
         }
     }
@@ -153,18 +175,22 @@ fn member(catalog: &Catalog, database: u32, oid: u32) -> Option<Object> {
     match catalog.relation_by_oid(oid) {
         _ if oid < FIRST_USER_OID => None,
         Some(Relation::Index(..)) => None,
-        Some(own) => (!own.schema().starts_with("pg_temp_")).then_some(Object::Relation(oid)),
+        Some(relation) => {
+            (!relation.schema().starts_with("pg_temp_")).then_some(Object::Relation(oid))
+        }
         None if catalog.routine(oid).is_some() => Some(Object::Routine(oid)),
         None if catalog.type_by_oid(oid).is_some() => Some(Object::Type(oid)),
-        None => catalog.schemas(database).any(|own| own.oid == oid).then_some(Object::Schema(oid)),
+        None => {
+            catalog.schemas(database).any(|schema| schema.oid == oid).then_some(Object::Schema(oid))
+        }
     }
 }
 
 /// Returns each object that was added to an extension, with that extension.
 pub(crate) fn members(catalog: &Catalog, database: u32) -> BTreeMap<Object, Object> {
-    let all = catalog.extensions(database).flat_map(|own| {
-        let objects = own.members.iter().filter_map(|oid| member(catalog, database, *oid));
-        objects.map(|object| (object, Object::Extension(own.oid)))
+    let all = catalog.extensions(database).flat_map(|extension| {
+        let objects = extension.members.iter().filter_map(|oid| member(catalog, database, *oid));
+        objects.map(|object| (object, Object::Extension(extension.oid)))
     });
     all.collect()
 }
@@ -180,18 +206,25 @@ async fn change_member(
     // The lock excludes a DROP of the object, and its addition to another extension.
     drop::exclude_references(context, &[oid]).await?;
     lock::see_dependents(context).await?;
-    let (catalog, database) = (context.open.catalog().await?, extension.database);
+
+    // Find the object again in the newest catalog. Only a whole object can be a member.
+    let catalog = context.open.catalog().await?;
+    let database = extension.database;
     let (_, oid, part) = comment::locate(target, &catalog, context)?;
     let Some(object) = member(&catalog, database, oid).filter(|_| part == 0) else {
         let message = "cannot add an object of this type to an extension";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     };
-    let holder = catalog.extensions(database).find(|own| own.members.contains(&oid));
-    let (shown, name) = (depend::describe(context, &catalog, object), &extension.name);
-    let is_home = catalog.schema(database, &extension.schema).is_some_and(|own| own.oid == oid);
+
+    // An object belongs to at most one extension, and the schema of an extension cannot be its member.
+    let holder = catalog.extensions(database).find(|candidate| candidate.members.contains(&oid));
+    let shown = depend::describe(context, &catalog, object);
+    let name = &extension.name;
+    let is_home =
+        catalog.schema(database, &extension.schema).is_some_and(|schema| schema.oid == oid);
     let message = match (adds, holder, extension.members.binary_search(&oid)) {
-        (true, Some(own), _) => {
-            format!("{shown} is already a member of extension \"{}\"", own.name)
+        (true, Some(holder), _) => {
+            format!("{shown} is already a member of extension \"{}\"", holder.name)
         }
         (true, None, _) if is_home => {
             let schema = &extension.schema;
@@ -228,13 +261,13 @@ fn owned(
             table.triggers[super::trigger::find(table, name)?].oid
         }
         CommentTarget::Object(kind, name) => match (relation(name)?, super::drop::word(*kind)) {
-            (own, _) if own.index().is_some_and(|index| index.constraint) => {
+            (relation, _) if relation.index().is_some_and(|index| index.constraint) => {
                 return Err(SqlError::unsupported(
                     "DEPENDS ON EXTENSION for the index of a constraint",
                 ));
             }
-            (own, word) if names::kind_of(own) == word => own.oid(),
-            (own, word) => return Err(super::drop::wrong_kind(word, own)),
+            (relation, word) if names::kind_of(relation) == word => relation.oid(),
+            (relation, word) => return Err(super::drop::wrong_kind(word, relation)),
         },
         _ => return Err(SqlError::unsupported("DEPENDS ON EXTENSION for this object")), // not parsed
     };
@@ -254,32 +287,41 @@ pub(crate) fn declared(catalog: &Catalog, database: u32, oid: u32) -> Option<Obj
 
 /// Returns the objects whose definitions name a type, a function or a kind of index of an extension.
 pub(crate) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> Vec<Object> {
-    let (members, database, mut all) = (Members(&extension.name), extension.database, Vec::new());
+    let members = Members(&extension.name);
+    let database = extension.database;
+    let mut all = Vec::new();
     for table in catalog.tables_and_views(database) {
         members.add_parts(table, catalog, &mut all);
     }
-    let views = catalog.queries(database).filter(|own| {
-        members.are_in(&own.query) || own.columns.iter().any(|it| members.has(it.ty.oid()))
+    let views = catalog.queries(database).filter(|view| {
+        members.are_in(&view.query)
+            || view.columns.iter().any(|column| members.has(column.ty.oid()))
     });
-    all.extend(views.map(|own| Object::Relation(own.oid)));
-    let routines = catalog.routines(database).filter(|own| {
-        members.has(own.returns.oid())
-            || own.form.parts().any(|oid| members.has(oid))
-            || own.standard_body().is_some_and(|body| members.are_in(&body))
-            || own.parameters.iter().any(|it| {
-                members.has(it.ty.oid()) || it.default.iter().any(|text| members.are_in(text))
+    all.extend(views.map(|view| Object::Relation(view.oid)));
+
+    // Add the routines that use a member in their signature, defaults or body.
+    let routines = catalog.routines(database).filter(|routine| {
+        members.has(routine.returns.oid())
+            || routine.form.parts().any(|oid| members.has(oid))
+            || routine.standard_body().is_some_and(|body| members.are_in(&body))
+            || routine.parameters.iter().any(|parameter| {
+                members.has(parameter.ty.oid())
+                    || parameter.default.iter().any(|text| members.are_in(text))
             })
     });
-    all.extend(routines.map(|own| Object::Routine(own.oid)));
-    for own in catalog.types(database).map(|own| &own.descriptor) {
-        let whole =
-            |ty: &DataType| members.has(ty.oid()).then_some(Object::Type(own.definition.oid));
-        match &own.shape {
+    all.extend(routines.map(|routine| Object::Routine(routine.oid)));
+
+    // Add the types that are based on a member. Of a composite type, add only the fields.
+    for descriptor in catalog.types(database).map(|user_type| &user_type.descriptor) {
+        let whole = |ty: &DataType| {
+            members.has(ty.oid()).then_some(Object::Type(descriptor.definition.oid))
+        };
+        match &descriptor.shape {
             TypeShape::Domain(domain) => all.extend(whole(&domain.base)),
             TypeShape::Range(range) => all.extend(whole(&range.bound)),
             TypeShape::Composite(fields) => {
                 let used = fields.iter().zip(0..).filter(|((_, ty), _)| members.has(ty.oid()));
-                all.extend(used.map(|(_, at)| Object::Field(own.definition.oid, at)));
+                all.extend(used.map(|(_, at)| Object::Field(descriptor.definition.oid, at)));
             }
             TypeShape::Enum => {}
         }
@@ -295,20 +337,22 @@ pub(crate) fn used_member(
     used: Object,
 ) -> Option<String> {
     let scope = shardforge_pg_catalog::scope(context, catalog);
-    let extension =
-        catalog.extensions(scope.database).find(|own| used == Object::Extension(own.oid))?;
+    let extension = catalog
+        .extensions(scope.database)
+        .find(|extension| used == Object::Extension(extension.oid))?;
     let members = Members(&extension.name);
     match user {
         Object::Column(table, at) => {
             let ty = &catalog.table_by_oid(table)?.columns.get(usize::from(at))?.ty;
-            let (element, brackets) = ty.element().map_or((ty.clone(), ""), |own| (own, "[]"));
+            let (element, brackets) =
+                ty.element().map_or((ty.clone(), ""), |element| (element, "[]"));
             let name = scope.qualified(&extension.schema, &element.typname());
             members.has(ty.oid()).then(|| format!("type {name}{brackets}"))
         }
         Object::Part(table, oid) => {
-            let (table, index) =
-                (catalog.table_by_oid(table)?, catalog.relation_by_oid(oid)?.index()?);
-            let class = index.classes(table).find(|own| members.has(own.oid))?;
+            let table = catalog.table_by_oid(table)?;
+            let index = catalog.relation_by_oid(oid)?.index()?;
+            let class = index.classes(table).find(|class| members.has(class.oid))?;
             Some(scope.described_class(class))
         }
         _ => None, // records no member
@@ -326,7 +370,8 @@ impl Members<'_> {
 
     /// Whether a text names one of the types, or a function whose name only the extension has.
     fn are_in(self, stored: &StoredSql) -> bool {
-        let (resolved, mut is_found) = (&stored.resolved, false);
+        let resolved = &stored.resolved;
+        let mut is_found = false;
         respelled(&stored.text, &BTreeMap::new(), |part| {
             is_found |= match part {
                 TextPart::Function(name) if !resolved.routines.contains_key(&call_key(name)) => {
@@ -352,12 +397,12 @@ impl Members<'_> {
 
     /// Adds the parts of a table or view that use them. A partition loses its columns and copies with those of its table.
     fn add_parts(self, table: &TableDescriptor, catalog: &Catalog, all: &mut Vec<Object>) {
-        let has_type = |at: usize| table.columns.get(at).is_some_and(|own| self.has(own.ty.oid()));
-        if table
-            .partitioning
-            .iter()
-            .any(|own| self.are_in_index(table, &own.key) || own.key.ordinals(table).any(has_type))
-        {
+        let has_type =
+            |at: usize| table.columns.get(at).is_some_and(|column| self.has(column.ty.oid()));
+        if table.partitioning.iter().any(|partitioning| {
+            self.are_in_index(table, &partitioning.key)
+                || partitioning.key.ordinals(table).any(has_type)
+        }) {
             all.push(Object::Relation(table.oid));
         }
         let has_own_columns = table.parent.is_none() && catalog.table_by_oid(table.oid).is_some();
@@ -369,14 +414,17 @@ impl Members<'_> {
                 all.push(Object::Default(table.oid, at));
             }
         }
-        let checks = table.checks.iter().filter(|own| self.are_in(&own.expr)).map(|own| own.oid);
-        let indexes = table
-            .indexes
+        let checks =
+            table.checks.iter().filter(|check| self.are_in(&check.expr)).map(|check| check.oid);
+        let indexes = table.indexes.iter().filter(|index| {
+            self.are_in_index(table, index) && !index.ordinals(table).any(has_type)
+        });
+        let triggers = table
+            .triggers
             .iter()
-            .filter(|own| self.are_in_index(table, own) && !own.ordinals(table).any(has_type));
-        let triggers =
-            table.triggers.iter().filter(|own| own.condition.iter().any(|text| self.are_in(text)));
-        let parts = checks.chain(indexes.map(|own| own.oid)).chain(triggers.map(|own| own.oid));
+            .filter(|trigger| trigger.condition.iter().any(|text| self.are_in(text)));
+        let parts =
+            checks.chain(indexes.map(|index| index.oid)).chain(triggers.map(|trigger| trigger.oid));
         all.extend(
             parts
                 .filter(|oid| table.original_of(*oid).is_none())

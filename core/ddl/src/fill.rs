@@ -84,6 +84,8 @@ async fn fill_rows(
     let mut is_plain =
         filling.values.is_none() && filling.checks.is_empty() && BatchEncoder::supports(new);
     let mut rows = Rows::new(&source);
+
+    // Convert and verify each row. Write it to the new storage, or write only its entries in the new indexes.
     while let Some(batch) = rows.next(context).await? {
         let is_first = std::mem::take(&mut is_plain);
         for found in batch {
@@ -103,6 +105,7 @@ async fn fill_rows(
             };
             written.map_err(|error| could_not_create(error, new))?;
         }
+        // Without conversions and checks, workers take over after the first batch.
         if is_first {
             Box::pin(fill_by_workers(context, &mut rows, new, filling, &wanted, &mut writer))
                 .await
@@ -111,6 +114,8 @@ async fn fill_rows(
     }
     writer.finish().await.map_err(|error| could_not_create(error, new))?;
     context.references.borrow_mut().entries.clear();
+
+    // Exclusion constraints and deferrable keys are checked when all entries exist.
     for (at, index) in new.indexes.iter().enumerate() {
         if index.options.is_checked_later() && (rewrites || filling.indexes.contains(&at)) {
             check_entries(&target, index, &[], None, context)
@@ -184,8 +189,8 @@ pub(crate) fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> 
         error.detail = detail;
     } else if let (sqlstate::EXCLUSION_VIOLATION, Some(name)) = (error.state, &error.constraint) {
         error.message = format!("could not create exclusion constraint \"{name}\"");
-        error.detail = error.detail.take().map(|own| {
-            own.replacen(") conflicts with existing key (", ") conflicts with key (", 1)
+        error.detail = error.detail.take().map(|detail| {
+            detail.replacen(") conflicts with existing key (", ") conflicts with key (", 1)
         });
     }
     error
@@ -258,14 +263,21 @@ async fn fill_by_workers(
     wanted: &[usize],
     writer: &mut TableWriter<'_>,
 ) -> Result<(), SqlError> {
-    let (txn, index_ref) = (&context.open.txn, rows.access.rows());
+    let txn = &context.open.txn;
+    let index_ref = rows.access.rows();
     let rewrites = index_ref.table != new.id;
+
+    // A rewrite of a table with hidden row ids is left to the caller.
     let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
         return Ok(());
     };
     txn.write_times(index_ref, &span, HashRange::ALL, CommandNumber::NEWEST).await?;
-    let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
+    let table = new.clone();
+    let not_null = filling.not_null.clone();
+    let wanted = wanted.to_vec();
     let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
+
+    // A worker encodes one block. It returns `None` if a row is invalid.
     let encode = Arc::new(move |block: StoredBlock| {
         let mut encoder = BatchEncoder::new(&table, indexes.iter().copied());
         for pair in block.keyed_rows() {
@@ -283,19 +295,15 @@ async fn fill_by_workers(
         }
         Some(encoder.finish())
     });
+
+    // Keep up to three blocks in progress, and write the results in the order of their keys.
     let mut jobs = VecDeque::new();
     loop {
         while jobs.len() < 3 && !span.is_empty() {
-            let (block, encode) = (
-                txn.read_block(
-                    index_ref,
-                    span.clone(),
-                    limit::SCAN_ROWS_MAX,
-                    CommandNumber::NEWEST,
-                )
-                .await?,
-                Arc::clone(&encode),
-            );
+            let block = txn
+                .read_block(index_ref, span.clone(), limit::SCAN_ROWS_MAX, CommandNumber::NEWEST)
+                .await?;
+            let encode = Arc::clone(&encode);
             jobs.push_back((
                 std::mem::replace(&mut span.start, block.end.clone()),
                 context.services.compute(move || Ok(encode(block))),
@@ -303,6 +311,7 @@ async fn fill_by_workers(
         }
         let Some((start, job)) = jobs.pop_front() else { return Ok(()) };
         let Some(encoded) = job.await? else {
+            // The caller continues at this block, row by row.
             rows.left = Some(Span { start, ..span });
             return Ok(());
         };

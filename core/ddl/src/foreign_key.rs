@@ -46,6 +46,7 @@ pub(crate) async fn add(
     table: &mut TableDescriptor,
     ReferenceDraft { name, columns, clause }: &ReferenceDraft,
 ) -> Result<(), SqlError> {
+    // Lock the referenced table, unless the key refers to its own table.
     let is_own = clause.table.name().text == table.name
         && clause.table.schema().is_none_or(|schema| schema.text == table.schema);
     let locked = match is_own {
@@ -65,6 +66,8 @@ pub(crate) async fn add(
             lock::bind_against(context, TableUse::Write, find).await?
         }
     };
+
+    // Describe the key, and check its types, its collations and the privileges of the role.
     let catalog = context.open.catalog().await?;
     let oid = context.new_number().await?;
     let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
@@ -118,11 +121,12 @@ pub(crate) async fn fence_referring(context: &ExecContext) -> Result<(), SqlErro
 
 /// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
 pub(crate) fn note_moved_keys(old: &TableDescriptor, new: &TableDescriptor, context: &ExecContext) {
-    let is_gone = |index: &IndexDescriptor| new.indexes.iter().all(|own| own.id != index.id);
-    for index in old.indexes.iter().filter(|own| own.unique && is_gone(own)) {
+    let is_gone =
+        |index: &IndexDescriptor| new.indexes.iter().all(|new_index| new_index.id != index.id);
+    for index in old.indexes.iter().filter(|index| index.unique && is_gone(index)) {
         // In this phase of REINDEX CONCURRENTLY, the copy has the former entries of its original.
-        let build = index.options.build.filter(|own| own.phase == BuildPhase::Replaced);
-        let oid = build.and_then(|own| own.replaces).unwrap_or(index.oid);
+        let build = index.options.build.filter(|build| build.phase == BuildPhase::Replaced);
+        let oid = build.and_then(|build| build.replaces).unwrap_or(index.oid);
         context.moved_keys.borrow_mut().push((new.oid, Some(oid)));
     }
 }
@@ -131,10 +135,12 @@ pub(crate) fn note_moved_keys(old: &TableDescriptor, new: &TableDescriptor, cont
 fn referring(catalog: &Catalog, table: u32, index: Option<u32>) -> Vec<u32> {
     let Some(table) = catalog.table_by_oid(table) else { return Vec::new() };
     let copy = |oid| catalog.index_in(table, oid).map(|at| table.indexes[at].oid);
-    let all = catalog.ancestors(table).flat_map(|own| catalog.references_to(own.oid));
-    all.filter(|(own, at)| index.is_none() || copy(own.foreign_keys[*at].index) == index)
-        .map(|own| own.0.oid)
-        .collect()
+    let all = catalog.ancestors(table).flat_map(|ancestor| catalog.references_to(ancestor.oid));
+    all.filter(|(referring_table, at)| {
+        index.is_none() || copy(referring_table.foreign_keys[*at].index) == index
+    })
+    .map(|reference| reference.0.oid)
+    .collect()
 }
 
 /// Gives the tables that refer to an index new versions, and disturbs no writer. Returns the fences against the earlier versions.
@@ -143,12 +149,13 @@ pub(crate) async fn renew_referring(
     index: u32,
     context: &ExecContext,
 ) -> Result<Vec<IndexRef>, SqlError> {
-    let (catalog, mut fences) = (context.open.catalog().await?, Vec::new());
+    let catalog = context.open.catalog().await?;
+    let mut fences = Vec::new();
     let roots = referring(&catalog, table, Some(index));
     let roots = roots.into_iter().filter_map(|oid| catalog.table_by_oid(oid));
-    for oid in
-        BTreeSet::from_iter(roots.flat_map(|own| catalog.partition_tree(own)).map(|own| own.oid))
-    {
+    for oid in BTreeSet::from_iter(
+        roots.flat_map(|root| catalog.partition_tree(root)).map(|partition| partition.oid),
+    ) {
         let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
         let Some(locked) = lock::bind_against(context, None, find).await? else { continue };
         fences.push(TableAccess::new(Rc::clone(&locked.value)).rows());
@@ -177,7 +184,14 @@ async fn raise_all(
         else {
             continue;
         };
-        open.extend(locked.value.routing().iter().flat_map(|own| &own.parts).map(|part| part.oid));
+        open.extend(
+            locked
+                .value
+                .routing()
+                .iter()
+                .flat_map(|partitioning| &partitioning.parts)
+                .map(|part| part.oid),
+        );
         if oid != except && !context.open.is_new(locked.value.id) {
             lock::fence(context, &locked).await?;
             renew(&locked, context).await?;
@@ -216,15 +230,18 @@ fn describe(
     clause: &References,
     catalog: &Catalog,
 ) -> Result<ForeignKeyDescriptor, SqlError> {
+    // Resolve the columns of both tables.
     let referring = columns_of(table, columns)?;
     let (index, referenced) = referenced(parent, &clause.columns, catalog)?;
     if referring.len() != referenced.len() {
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
     }
+
+    // An action cannot write to a generated column.
     let sets = |action| matches!(action, ReferenceAction::SetNull | ReferenceAction::SetDefault);
     let updates = sets(clause.on_update) || clause.on_update == ReferenceAction::Cascade;
-    if (updates || sets(clause.on_delete)) && referring.iter().any(|own| own.is_computed()) {
+    if (updates || sets(clause.on_delete)) && referring.iter().any(|column| column.is_computed()) {
         let event = if updates { "UPDATE" } else { "DELETE" };
         return Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
@@ -233,6 +250,8 @@ fn describe(
             ),
         ));
     }
+
+    // The columns of ON DELETE SET must be part of the key.
     let mut set_columns = Vec::with_capacity(clause.set_columns.len());
     for column in columns_of(table, &clause.set_columns)? {
         if !referring.iter().any(|known| known.id == column.id) {
@@ -302,8 +321,11 @@ fn referenced<'a>(
             format!("cannot use a deferrable {kind} for referenced table \"{}\"", parent.name);
         Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
     };
+
+    // Without a list of columns, the key refers to the primary key.
     if names.is_empty() {
-        let Some(primary) = parent.declared_key().filter(|own| own.options.build.is_none()) else {
+        let Some(primary) = parent.declared_key().filter(|index| index.options.build.is_none())
+        else {
             let message =
                 format!("there is no primary key for referenced table \"{}\"", parent.name);
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
@@ -321,6 +343,8 @@ fn referenced<'a>(
         let message = "foreign key referenced-columns list must not contain duplicates";
         return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
     }
+
+    // Find a complete unique index on exactly these columns, in any order.
     let fits = |index: &&'a IndexDescriptor| {
         index.is_key()
             && index.options.stored().next().is_none()
@@ -328,6 +352,8 @@ fn referenced<'a>(
             && index.columns.len() == columns.len()
             && key_of(index).all(|key| columns.iter().any(|column| column.id == key.id))
     };
+
+    // Prefer one that is not deferrable, and then one with the collations of its columns.
     match parent.indexes.iter().filter(fits).min_by_key(|index| {
         (!index.unique, !super::collation::compares_as_columns(parent, index, catalog))
     }) {
@@ -349,7 +375,8 @@ fn check_types(name: &str, from: &ColumnDescriptor, to: &ColumnDescriptor) -> Re
     if comparison.is_some_and(|kind| kind != KeyComparison::Alike || !from.ty.has_tsquery()) {
         return Ok(());
     }
-    let (one, other) = (from.ty.base_name(), to.ty.base_name());
+    let one = from.ty.base_name();
+    let other = to.ty.base_name();
     if comparison.is_some() {
         let what = format!("a foreign key from type {one} to type {other}");
         return Err(SqlError::unsupported(what));
@@ -398,13 +425,19 @@ pub(crate) async fn validate_converted(
     names: &[String],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, mut all) = (context.open.catalog().await?, std::collections::BTreeSet::new());
-    for table in catalog.table_by_oid(oid).into_iter().flat_map(|own| catalog.partition_tree(own)) {
+    let catalog = context.open.catalog().await?;
+    let mut all = std::collections::BTreeSet::new();
+    for table in catalog.table_by_oid(oid).into_iter().flat_map(|root| catalog.partition_tree(root))
+    {
         let has = |ids: &[u16]| {
-            ids.iter().filter_map(|id| table.column_by_id(*id)).any(|own| names.contains(&own.name))
+            ids.iter()
+                .filter_map(|id| table.column_by_id(*id))
+                .any(|column| names.contains(&column.name))
         };
-        let others =
-            catalog.references_to(table.oid).iter().flat_map(|own| catalog.partition_tree(&own.0));
+        let others = catalog
+            .references_to(table.oid)
+            .iter()
+            .flat_map(|reference| catalog.partition_tree(&reference.0));
         for child in others.chain([table]) {
             let keys = child.foreign_keys.iter().filter(|key| {
                 child.oid == table.oid && has(&key.columns)
@@ -414,12 +447,14 @@ pub(crate) async fn validate_converted(
         }
     }
     // The rows of both tables must stay as they are until the commit.
-    for table in std::collections::BTreeSet::from_iter(all.iter().flat_map(|own| [own.0, own.2])) {
+    for table in std::collections::BTreeSet::from_iter(
+        all.iter().flat_map(|reference| [reference.0, reference.2]),
+    ) {
         raise_versions(table, oid, context).await?;
     }
     for (child, key, _) in all {
         if let Some(child) = context.open.catalog().await?.table_by_oid(child)
-            && let Some(key) = child.foreign_keys.iter().find(|own| own.oid == key)
+            && let Some(key) = child.foreign_keys.iter().find(|foreign_key| foreign_key.oid == key)
         {
             validate(context, child, key).await?;
         }
@@ -434,7 +469,8 @@ pub(crate) fn depended_on(
     what: &str,
     dependents: impl IntoIterator<Item = (String, String)>,
 ) -> SqlError {
-    let lines = dependents.into_iter().map(|(own, part)| format!("{own} depends on {part}"));
+    let lines =
+        dependents.into_iter().map(|(dependent, part)| format!("{dependent} depends on {part}"));
     let lines: Vec<String> = lines.collect();
     let message = format!("cannot drop {what} because other objects depend on it");
     SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)

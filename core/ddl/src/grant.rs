@@ -26,14 +26,16 @@ pub(crate) async fn edit(
     context: &ExecContext,
     change: impl FnOnce(&mut Protection) -> Result<(), SqlError>,
 ) -> Result<(), SqlError> {
-    let (txn, empty) = (&context.open.txn, Protection { of, ..Protection::default() });
+    let txn = &context.open.txn;
+    let empty = Protection { of, ..Protection::default() };
     context.open.change_catalog()?;
     let old = rows::lock::<Protection>(txn, empty.key(), context.facts.wait).await?;
     let mut new = old.as_ref().map_or(&empty, |old| &old.value).clone();
     change(&mut new)?;
-    let mut lost =
-        Vec::from_iter(old.iter().flat_map(|own| &own.value.policies).map(|own| own.oid));
-    lost.retain(|oid| new.policies.iter().all(|own| own.oid != *oid));
+    let mut lost = Vec::from_iter(
+        old.iter().flat_map(|locked| &locked.value.policies).map(|policy| policy.oid),
+    );
+    lost.retain(|oid| new.policies.iter().all(|policy| policy.oid != *oid));
     Box::pin(super::comment::remove_on_each(context, lost)).await?;
     match old {
         Some(old) if new == empty => rows::delete(txn, &old).await?,
@@ -99,24 +101,26 @@ fn objects(
             .iter()
             .filter_map(|name| routine(name, change, context, catalog).transpose())
             .collect(),
+        // ALL … IN SCHEMA selects the existing objects of the statement's kind.
         GrantTarget::InSchemas(schemas, word) => {
             schemas.iter().try_for_each(|name| schema(name).map(drop))?;
             let relations = catalog
                 .relations(here)
-                .filter(|own| own.index().is_none())
-                .map(|own| (own.schema(), own.oid()));
+                .filter(|relation| relation.index().is_none())
+                .map(|relation| (relation.schema(), relation.oid()));
             let routines = catalog
                 .routines(here)
-                .filter(|own| includes(word, own.kind()) && own.form.is_callable())
-                .map(|own| (own.schema.as_str(), own.oid));
+                .filter(|routine| includes(word, routine.kind()) && routine.form.is_callable())
+                .map(|routine| (routine.schema.as_str(), routine.oid));
             let within = relations
                 .chain(routines)
-                .filter(|(own, _)| schemas.iter().any(|name| name.text == *own));
+                .filter(|(schema_name, _)| schemas.iter().any(|name| name.text == *schema_name));
             return Ok(within
                 .filter_map(|(_, oid)| catalog.secured(here, oid))
                 .filter(|object| object.kind == *kind)
                 .collect());
         }
+        // Default privileges have one object for each role and schema. The schema 0 stands for all.
         GrantTarget::Defaults(roles, schemas) => {
             let role = |name| Ok(names::role(context, catalog, name)?.oid);
             let roles = if roles.is_empty() {
@@ -202,7 +206,8 @@ pub(crate) fn checked_grantees(
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Result<Vec<u32>, SqlError> {
-    let (mut all, mut seen) = (grantees(&change.grantees, context, catalog)?, BTreeSet::new());
+    let mut all = grantees(&change.grantees, context, catalog)?;
+    let mut seen = BTreeSet::new();
     all.retain(|role| seen.insert(*role));
     check_clauses(change, &all, context, catalog).map(|()| all)
 }
@@ -217,6 +222,8 @@ pub(crate) fn change_lists(
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
     normalize(object, protection);
+
+    // Column 0 stands for the whole object. The statement applies only the privileges that its grantor may grant.
     for (column, rights) in wanted(change, object, catalog)? {
         let (grantor, permitted) = grantor(object, protection, column, rights, context, catalog)?;
         if permitted != rights {
@@ -252,11 +259,15 @@ pub(crate) fn change_lists(
             );
         }
     }
+
+    // Privileges that have lost their grant option are removed, which needs CASCADE.
     if remove_unfounded(protection) && !change.cascade {
         let message = "dependent privileges exist";
         return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
             .hint("Use CASCADE to revoke them too."));
     }
+
+    // Store no list that equals the default, except the one of an existing object as a whole.
     protection.lists.retain(|column, list| {
         *column == 0 && object.of.2.is_none() || *list != object.list(None, *column)
     });
@@ -271,6 +282,8 @@ fn check_clauses(
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
     let invalid = |message: &str| Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message));
+
+    // GRANTED BY can name only the current role.
     if let Some(name) = &change.grantor
         && names::role(context, catalog, name)?.oid != context.facts.user.oid
     {
@@ -288,13 +301,14 @@ fn check_clauses(
         GrantTarget::InSchemas(schemas, _)
             if !change.is_grant
                 && grantees.contains(&privilege::EVERY_ROLE)
-                && schemas.iter().any(|own| own.text == PG_CATALOG) =>
+                && schemas.iter().any(|schema| schema.text == PG_CATALOG) =>
         {
             Err(SqlError::unsupported("REVOKE FROM PUBLIC on all built-in objects"))
         }
+        // ON DOMAIN accepts no other type.
         GrantTarget::Named(types) if change.is_of_domains => types.iter().try_for_each(|name| {
             let found = names::find_type(context, catalog, name)?;
-            if found.is_none_or(|own| matches!(own.shape, TypeShape::Domain(_))) {
+            if found.is_none_or(|descriptor| matches!(descriptor.shape, TypeShape::Domain(_))) {
                 return Ok(());
             }
             Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a domain")))
@@ -314,6 +328,8 @@ fn grantor(
 ) -> Result<(u32, Rights), SqlError> {
     let authority = context.authority(catalog);
     let is_large = object.kind == SecuredKind::LargeObject;
+
+    // The owner may grant all privileges.
     let is_owner = match is_large {
         true => authority.reaches(object.owner, Reach::Privileges),
         false => object.of.2.is_some() || authority.authorize(Operation::Own, object.of.1).is_ok(),
@@ -321,12 +337,16 @@ fn grantor(
     if is_owner {
         return Ok((privilege::OWNER, rights));
     }
+
+    // Any other role needs at least one privilege on the object.
     let items = [object.list(Some(protection), 0), object.list(Some(protection), column)].concat();
     if !is_large {
         context.authorize(catalog, Operation::Column(object.kind.all(), column), object.of.1)?;
     } else if !items.iter().any(|item| authority.reaches(item.grantee, Reach::Privileges)) {
         return Err(context.denied(format!("permission denied for {}", object.name)));
     }
+
+    // Choose the role with the most of the needed grant options. The current role wins a tie.
     let options = |role: u32| {
         (
             role,
@@ -366,11 +386,11 @@ fn apply(
     if column == 0 && !change.is_grant {
         columns.extend(protection.lists.keys().copied());
     }
-    for own in columns {
-        let mut list = object.list(Some(protection), own);
+    for affected_column in columns {
+        let mut list = object.list(Some(protection), affected_column);
         if change.is_grant {
-            list.extend((own == column).then_some(item));
-        } else if own == column || column == 0 {
+            list.extend((affected_column == column).then_some(item));
+        } else if affected_column == column || column == 0 {
             for old in list
                 .iter_mut()
                 .filter(|old| (old.grantee, old.grantor) == (item.grantee, item.grantor))
@@ -379,14 +399,14 @@ fn apply(
                 old.rights &= !item.rights | item.options;
             }
         }
-        protection.lists.insert(own, privilege::merged(list));
+        protection.lists.insert(affected_column, privilege::merged(list));
     }
 }
 
 /// Removes the privileges that no chain of grant options leads to from the owner. Returns whether there were any.
 pub(crate) fn remove_unfounded(protection: &mut Protection) -> bool {
-    let (mut of_whole, mut has_removed) =
-        (BTreeMap::from([(privilege::OWNER, Rights::MAX)]), false);
+    let mut of_whole = BTreeMap::from([(privilege::OWNER, Rights::MAX)]);
+    let mut has_removed = false;
     for (column, list) in &mut protection.lists {
         let mut options = of_whole.clone();
         let of = |options: &BTreeMap<u32, Rights>, role| options.get(&role).copied().unwrap_or(0);
@@ -410,7 +430,10 @@ pub(crate) fn remove_unfounded(protection: &mut Protection) -> bool {
 
 /// Gives the objects that a statement has created the default privileges of their owners.
 pub async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError> {
-    let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
+    let catalog = context.open.catalog().await?;
+    let here = context.facts.database.oid;
+
+    // The new objects are found by the OIDs that the statement has taken.
     for object in context
         .nesting
         .new_numbers
@@ -418,7 +441,9 @@ pub async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError> {
         .into_iter()
         .filter_map(|oid| catalog.secured(here, oid))
         .filter(|object| object.word != "index")
-        .filter(|object| catalog.routine(object.of.1).is_none_or(|own| own.form.is_callable()))
+        .filter(|object| {
+            catalog.routine(object.of.1).is_none_or(|routine| routine.form.is_callable())
+        })
     {
         let stored = |schema| {
             catalog
@@ -429,10 +454,10 @@ pub async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError> {
                 .get(&0)
                 .cloned()
         };
-        let (global, local) = (
-            stored(0),
-            catalog.schema_of(object.of.1).and_then(|name| stored(catalog.schema(here, name)?.oid)),
-        );
+        // The defaults for all schemas replace the built-in list. Those for the object's schema add to it.
+        let global = stored(0);
+        let local =
+            catalog.schema_of(object.of.1).and_then(|name| stored(catalog.schema(here, name)?.oid));
         if global.is_some() || local.is_some() {
             let mut list = privilege::merged(
                 [global.unwrap_or(object.kind.default_list()), local.unwrap_or_default()].concat(),
@@ -486,9 +511,9 @@ fn routine(
         {
             built_in(name, context, catalog).ok_or(error)?
         }
-        found => return found.map(|own| Some(own.oid)),
+        found => return found.map(|routine| Some(routine.oid)),
     };
-    let is_of_all = change.grantees.iter().any(|own| own.text == "public");
+    let is_of_all = change.grantees.iter().any(|grantee| grantee.text == "public");
     if !change.is_grant && is_of_all && !function.operators.is_empty() {
         return Err(SqlError::unsupported(
             "REVOKE FROM PUBLIC on the function of a built-in operator",
@@ -508,19 +533,20 @@ fn is_unlisted_member(
     const C_TYPES: [&str; 5] = ["cstring", "ghstore", "gtrgm", "internal", "ltree_gist"];
     /// All roles can use these as casts or as functions of `pg_catalog`, so a REVOKE must fail.
     const PUBLIC: [&str; 2] = ["citext", "gen_random_uuid"];
-    let has_c_type = name.parameters.iter().flatten().any(|own| {
-        let TypeReference::Named(ty) = &own.ty else { return false };
+    let has_c_type = name.parameters.iter().flatten().any(|parameter| {
+        let TypeReference::Named(ty) = &parameter.ty else { return false };
         let ty = ty.name.name().text.as_str();
         C_TYPES.contains(&ty) || ty.starts_with("gbtreekey")
     });
-    let (text, schema) = (name.name.name().text.as_str(), name.name.schema().map(|own| &own.text));
+    let text = name.name.name().text.as_str();
+    let schema = name.name.schema().map(|schema| &schema.text);
     // An input function exists here with `text`.
     (has_c_type && (is_grant || candidates(text).is_empty())
         || text == "hstore_version_diag"
         || is_grant && PUBLIC.contains(&text))
         && catalog
             .extensions(context.facts.database.oid)
-            .any(|own| Some(&own.schema) == schema && own.schema != PG_CATALOG)
+            .any(|extension| Some(&extension.schema) == schema && extension.schema != PG_CATALOG)
 }
 
 /// Returns the only built-in function that has a name and its types.
@@ -529,20 +555,18 @@ pub(crate) fn built_in(
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Option<&'static FunctionDef> {
-    let (scope, schema) = (
-        shardforge_pg_catalog::scope(context, catalog),
-        name.name.schema().map(|own| own.text.as_str()),
-    );
-    let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
+    let scope = shardforge_pg_catalog::scope(context, catalog);
+    let schema = name.name.schema().map(|schema| schema.text.as_str());
+    let inputs = name.parameters.iter().flatten().filter(|parameter| parameter.mode.is_input());
     let types: Vec<u32> = inputs
-        .map(|own| Some(resolve_reference(&own.ty, &scope).ok()?.oid()))
+        .map(|parameter| Some(resolve_reference(&parameter.ty, &scope).ok()?.oid()))
         .collect::<Option<_>>()?;
-    let mut found = candidates(&name.name.name().text).iter().filter(|own| {
-        scope.has_built_in(own.oid, None)
+    let mut found = candidates(&name.name.name().text).iter().filter(|function| {
+        scope.has_built_in(function.oid, None)
             && schema.is_none_or(|given| {
-                given == PG_CATALOG || Some(given) == scope.extension_schema(own.oid)
+                given == PG_CATALOG || Some(given) == scope.extension_schema(function.oid)
             })
-            && (name.parameters.is_none() || own.args == types)
+            && (name.parameters.is_none() || function.args == types)
     });
     let first: &'static FunctionDef = found.next()?;
     (name.kind != RoutineKind::Procedure && found.next().is_none()).then_some(first)

@@ -24,7 +24,11 @@ pub(crate) fn name_all(context: &ExecContext, text: &StoredSql) {
     let mut all = context.named_objects.borrow_mut();
     all.extend(text.uses());
     all.extend(
-        text.resolved.types.values().map(|own| own.0).filter(|oid| is_standard_domain(*oid)),
+        text.resolved
+            .types
+            .values()
+            .map(|resolved_type| resolved_type.0)
+            .filter(|oid| is_standard_domain(*oid)),
     );
 }
 
@@ -36,16 +40,18 @@ pub(crate) async fn named_objects(context: &ExecContext, before: &Catalog) -> Re
     if named.is_empty() {
         return Ok(());
     }
-    let (txn, services) = (&context.open.txn, &context.services);
+    let txn = &context.open.txn;
+    let services = &context.services;
     for oid in &named {
         context.tick(LOOKUP_ROWS).await;
         txn.lock_object(*oid, LockMode::KeyShared, context.facts.wait).await?;
     }
-    let (own, newest) =
-        (context.open.catalog().await?, services.catalog.refresh(&services.source).await?);
+    let our_catalog = context.open.catalog().await?;
+    let newest = services.catalog.refresh(&services.source).await?;
     for oid in named.into_iter().filter(|oid| descriptor(&newest, *oid).is_none()) {
-        let known =
-            [&*own, before, before.present()].into_iter().find_map(|it| descriptor(it, oid));
+        let known = [&*our_catalog, before, before.present()]
+            .into_iter()
+            .find_map(|catalog| descriptor(catalog, oid));
         if let Some((kind, key)) = known
             && !is_written(context, key)
         {
@@ -59,7 +65,8 @@ pub(crate) async fn named_objects(context: &ExecContext, before: &Catalog) -> Re
 /// Keeps other transactions from changing or dropping a table or a view that a new definition reads. Does nothing for other
 /// objects. The catalog may be newer afterwards.
 pub(crate) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
-    let (open, services) = (&context.open, &context.services);
+    let open = &context.open;
+    let services = &context.services;
     if let Some(view) = open.catalog().await?.view_by_oid(oid) {
         open.change_catalog()?;
         rows::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;

@@ -52,7 +52,7 @@ pub(crate) fn describe(
         options.predicate = Some(stored);
     }
     super::vector_index::check(table, &columns, &options)?;
-    if options.vector_class().is_some_and(|own| own.is_default) {
+    if options.vector_class().is_some_and(|class| class.is_default) {
         options.classes = vec![None];
     }
     options.is_inverted = has_terms(table, &columns, &options);
@@ -78,8 +78,10 @@ fn check_method(method: &str, create: &CreateIndex, context: &ExecContext) -> Re
         (keys.iter().any(|key| key.descending), "ASC/DESC options", &[]),
         (keys.iter().any(|key| key.nulls_first), "NULLS FIRST/LAST options", &[]),
     ];
-    let lacked = features.iter().find(|own| own.0 && method != "btree" && !own.2.contains(&method));
-    lacked.map_or(Ok(()), |own| Err(lacks(method, own.1)))
+    let lacked = features
+        .iter()
+        .find(|feature| feature.0 && method != "btree" && !feature.2.contains(&method));
+    lacked.map_or(Ok(()), |feature| Err(lacks(method, feature.1)))
 }
 
 pub(crate) fn lacks(method: &str, feature: &str) -> SqlError {
@@ -103,7 +105,7 @@ fn resolve_key(
         None => default_class(method, ty)?,
     };
     let compared = class.check(ty)?;
-    operator.map_or(Ok(()), |own| resolve_operator(own, class, ty, context))?;
+    operator.map_or(Ok(()), |operator| resolve_operator(operator, class, ty, context))?;
     if is_constraint && class.name == "record_image_ops" {
         return Err(SqlError::unsupported("a constraint with the class record_image_ops")
             .hint("Use the cast of the key to text."));
@@ -132,6 +134,7 @@ pub(crate) fn describe_keys(
     check_count(keys.len())?;
 
     for key in keys {
+        // Resolve the key, and check that its type can be indexed.
         let operator = options.operators.get_mut(columns.len());
         let (stored, (bound, ty)) =
             resolve_key(key, operator, method, is_constraint, table, context)?;
@@ -139,11 +142,12 @@ pub(crate) fn describe_keys(
             check_type(&ty)?;
         }
 
+        // Record the collation only if it differs from that of the column or expression.
         let named = key.collation.as_ref().map(|name| super::collation::named(name, &ty, context));
         let named = named.transpose().map_err(SqlError::without_position)?;
         if named.is_some() || stored.names_collation() {
             let derived = key_collation(&stored, table, &PlanFacts::held(context)?)
-                .map(|own| own.unwrap_or(DEFAULT_COLLATION));
+                .map(|collation| collation.unwrap_or(DEFAULT_COLLATION));
             let usual = match bound {
                 shardforge_value::expr::Expr::Column(at) => {
                     table.columns[at].tuning.collation.or(Some(DEFAULT_COLLATION))
@@ -153,6 +157,7 @@ pub(crate) fn describe_keys(
             let oid = named.map_or(derived, Ok)?;
             options.tuning.collations.extend((Some(oid) != usual).then_some((columns.len(), oid)));
         }
+        // An expression is stored in the options. The key refers to it by a number from `FIRST_EXPRESSION` on.
         let column = match bound {
             shardforge_value::expr::Expr::Column(at) => at as u16,
             _ => {
@@ -167,7 +172,8 @@ pub(crate) fn describe_keys(
                 FIRST_EXPRESSION + options.expressions.len() as u16 - 1
             }
         };
-        let class = key.class.as_ref().map(|own| own.name().text.clone());
+        // Record the operator class with its parameters.
+        let class = key.class.as_ref().map(|class_name| class_name.name().text.clone());
         if let (Some(class), [_, ..]) = (&class, &key.parameters[..]) {
             let all = options.class_parameters.entry(columns.len()).or_default();
             super::parameters::set_of_class(all, class, &key.parameters)?;
@@ -191,13 +197,14 @@ fn resolve_operator(
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
     let scope = shardforge_pg_catalog::scope(context, &catalog);
-    let (home, takes_text) = (scope.extension_schema(ty.oid()), class.ty == oid::TEXT);
+    let home = scope.extension_schema(ty.oid());
+    let takes_text = class.ty == oid::TEXT;
     // `citext` has its own operators, and those of `text`.
     let (is_of_text, symbol) = match operator.rsplit_once('.') {
         Some(("pg_catalog", symbol)) => (true, symbol),
         Some((schema, symbol)) if home == Some(schema) => (false, symbol),
         Some(_) => return Ok(()), // `check_keys` refuses it
-        None => (takes_text && !scope.path.iter().any(|own| home == Some(own)), &**operator),
+        None => (takes_text && !scope.path.iter().any(|schema| home == Some(schema)), &**operator),
     };
     // The binder reports an operator that the type does not have.
     let call = format!("NULL::{0} {symbol} NULL::{0}", ty.base_name());
@@ -252,7 +259,7 @@ pub(crate) fn has_terms(
         Some(at) => &options.expressions[usize::from(at)].1,
         None => &table.columns[usize::from(key.column)].ty,
     };
-    (!options.has_entries() || options.operators.iter().any(|own| own == "&&"))
+    (!options.has_entries() || options.operators.iter().any(|operator| operator == "&&"))
         && !matches!(options.method.as_deref(), Some("brin" | "bloom"))
         && columns.iter().enumerate().any(|(at, key)| options.term_kind(at, ty(key)).is_some())
 }
@@ -308,6 +315,7 @@ pub(crate) fn retype(
             let (stored, (bound, ty)) = resolve_again(stored, before, kind, context)?;
             check_immutable(&bound, is_predicate).map(|()| (stored, ty))
         };
+        // Rebuild the list of expressions. It has the declared ones, and the casts that operator classes need.
         let old = Vec::from_iter(index.declared_keys(before));
         let types = Vec::from_iter(old.iter().map(|key| index.key_type(before, *key).clone()));
         let mut expressions = Vec::new();
@@ -328,6 +336,7 @@ pub(crate) fn retype(
             };
         }
         index.options.expressions = expressions;
+        // The classes, the collations and the predicate must fit the new type too.
         retype_classes(index, &types, &shared, context)?;
         for key in index.options.tuning.collations.keys().filter_map(|at| index.columns.get(*at)) {
             check_collatable(index.key_type(&shared, key.column))?;
@@ -365,7 +374,7 @@ fn retype_classes(
         let has_parameters = index.options.class_parameters.contains_key(&at);
         let kept = index
             .class(table, at)
-            .filter(|own| is_named && (has_parameters || !own.is_default_of(old)));
+            .filter(|class| is_named && (has_parameters || !class.is_default_of(old)));
         if kept.is_none() {
             index.options.classes.get_mut(at).map(Option::take);
         }
@@ -463,7 +472,8 @@ pub(crate) fn omits_weights(
 
 /// Whether the key at a position excludes overlaps of values that are no ranges.
 fn is_shape(options: &IndexOptions, at: usize, ty: &DataType) -> bool {
-    options.operators.get(at).is_some_and(|own| own == "&&") && overlap_function(ty.oid()).is_some()
+    options.operators.get(at).is_some_and(|operator| operator == "&&")
+        && overlap_function(ty.oid()).is_some()
 }
 
 /// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
@@ -510,7 +520,7 @@ pub(crate) fn key_words(
 pub(crate) fn joined_names(names: &[&str]) -> String {
     let numbered = |(at, name): (usize, &&str)| match names[..at]
         .iter()
-        .filter(|own| **own == *name)
+        .filter(|earlier_name| **earlier_name == *name)
         .count()
     {
         0 => (*name).to_owned(),

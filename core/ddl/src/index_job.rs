@@ -81,8 +81,8 @@ enum Step {
 
 /// Returns the process number and the start of a statement's session.
 pub(crate) fn session_of(context: &ExecContext) -> (u32, Wall) {
-    let (process, clients) =
-        (context.facts.info.backend_pid as u32, context.services.clients.borrow());
+    let process = context.facts.info.backend_pid as u32;
+    let clients = context.services.clients.borrow();
     (process, clients.get(&process).map(|client| client.activity.connected).unwrap_or_default())
 }
 
@@ -93,7 +93,8 @@ pub(crate) fn begin(
     replaces: Option<u32>,
     context: &ExecContext,
 ) {
-    let (index, session) = (&mut table.indexes[at], session_of(context));
+    let index = &mut table.indexes[at];
+    let session = session_of(context);
     let first = IndexBuild {
         phase: BuildPhase::DeleteOnly,
         since: table.version,
@@ -128,7 +129,7 @@ async fn publish(
     let table = |catalog: &Catalog| Ok(find(catalog, index).map(|(table, _)| table));
     let Some(locked) = lock::bind_against(context, None, table).await? else { return Ok(()) };
     let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
-    if let Some(at) = new.indexes.iter().position(|own| own.oid == index)
+    if let Some(at) = new.indexes.iter().position(|stored_index| stored_index.oid == index)
         && let Some(build) = new.indexes[at].options.build
         && change(&mut new, at, build).await?
     {
@@ -181,14 +182,16 @@ impl IndexJob {
         };
         let Some(build) = table.indexes[at].options.build else { return Ok(None) };
         self.is_dropping = matches!(build.phase, BuildPhase::Replaced | BuildPhase::Dropping);
+
+        // Start again if the table has other storage, or the build is in another phase.
         if self.state.replace((table.id, build.since)) != self.state {
             self.next = Step::Begin;
         }
-        let (access, longer) = (
-            Rc::new(TableAccess::new(Rc::clone(&table))),
-            (2 * std::mem::take(&mut self.pause)).clamp(PAUSE_MIN, PAUSE_MAX),
-        );
+        let access = Rc::new(TableAccess::new(Rc::clone(&table)));
+        let longer = (2 * std::mem::take(&mut self.pause)).clamp(PAUSE_MIN, PAUSE_MAX);
         let first_batch = || Step::Fill(access.span(IndexId(0)), knob::build_first_rows());
+
+        // Batches and comparisons use the table as a writer does. If that is not possible now, wait and repeat.
         if matches!(self.next, Step::Fill(..) | Step::Compare)
             && !context.open.txn.use_table(table.id, TableUse::Write)
         {
@@ -205,6 +208,7 @@ impl IndexJob {
                 self.referring = foreign_key::renew_referring(table.oid, old, context).await?;
                 Step::List
             }
+            // Wait for the transactions that began before this phase, with growing pauses.
             waiting @ (Step::Begin | Step::List | Step::Wait(..)) => {
                 self.pause = longer;
                 older_transactions(waiting, table.id, &self.referring, build.phase, context).await?
@@ -214,6 +218,7 @@ impl IndexJob {
                 if build.phase == BuildPhase::WriteOnly { first_batch() } else { Step::Publish }
             }
             Step::Fill(span, count) => {
+                // Fill one batch as the table's owner. After a lock conflict, repeat it with a quarter of the rows.
                 let owner = context.as_owner(&catalog, table.owner);
                 match fill_batch(&access, at, span.clone(), count, &owner).await {
                     Ok(batch) => self.filled(batch, count, table.indexes[at].unique),
@@ -227,6 +232,7 @@ impl IndexJob {
                 }
             }
             Step::Compare => {
+                // Fill the index again if its entries differ from the rows.
                 if self.is_complete(&table, &context.as_owner(&catalog, table.owner)).await? {
                     Step::Publish
                 } else {
@@ -239,8 +245,12 @@ impl IndexJob {
     }
 
     /// Refuses the writers that the wait has missed.
-    async fn fence(&mut self, own: IndexRef, context: &ExecContext) -> Result<(), SqlError> {
-        for table in std::mem::take(&mut self.referring).into_iter().chain([own]) {
+    async fn fence(
+        &mut self,
+        indexed_table: IndexRef,
+        context: &ExecContext,
+    ) -> Result<(), SqlError> {
+        for table in std::mem::take(&mut self.referring).into_iter().chain([indexed_table]) {
             context.open.txn.fence_table(table).await?;
         }
         Ok(())
@@ -262,7 +272,9 @@ impl IndexJob {
         context: &ExecContext,
     ) -> Result<bool, SqlError> {
         let Some(difference) =
-            maintenance::compare_indexes(table, |own| own.oid == self.index, context).await?.pop()
+            maintenance::compare_indexes(table, |index| index.oid == self.index, context)
+                .await?
+                .pop()
         else {
             return Ok(true);
         };
@@ -279,7 +291,7 @@ impl IndexJob {
                 (BuildPhase::DeleteOnly, _) => Some(BuildPhase::WriteOnly),
                 (BuildPhase::WriteOnly, None) => None,
                 (BuildPhase::WriteOnly, Some(old)) => {
-                    let old = table.indexes.iter().position(|own| own.oid == old);
+                    let old = table.indexes.iter().position(|index| index.oid == old);
                     if let Some([old, new]) =
                         old.and_then(|old| table.indexes.get_disjoint_mut([old, at]).ok())
                     {
@@ -313,22 +325,24 @@ async fn older_transactions(
     phase: BuildPhase,
     context: &ExecContext,
 ) -> Result<Step, SqlError> {
-    let (sessions, now) =
-        (context.services.all_sessions().await, context.services.clock.now().mono);
+    let sessions = context.services.all_sessions().await;
+    let now = context.services.clock.now().mono;
     let open = || {
         sessions
             .iter()
-            .filter(|own| own.database == context.facts.database.name)
-            .filter_map(|own| Some((own.process, own.open.as_ref()?)))
+            .filter(|session| session.database == context.facts.database.name)
+            .filter_map(|session| Some((session.process, session.open.as_ref()?)))
     };
     let (older, since) = match step {
         Step::Wait(older, since) => (older, since),
-        _ => (open().map(|(process, own)| (process, own.number)).collect(), now),
+        _ => (open().map(|(process, transaction)| (process, transaction.number)).collect(), now),
     };
-    if !open().any(|(process, own)| {
-        older.binary_search(&(process, own.number)).is_ok()
-            && (own.delays_build(table, phase)
-                || referring.iter().any(|it| own.delays_build(it.table, BuildPhase::WriteOnly)))
+    if !open().any(|(process, transaction)| {
+        older.binary_search(&(process, transaction.number)).is_ok()
+            && (transaction.delays_build(table, phase)
+                || referring.iter().any(|referring_table| {
+                    transaction.delays_build(referring_table.table, BuildPhase::WriteOnly)
+                }))
     }) {
         return Ok(Step::Fence);
     }
@@ -349,8 +363,8 @@ async fn fill_batch(
     context: &ExecContext,
 ) -> Result<(usize, Option<Span>), SqlError> {
     // The job never waits while it has a lock, so it is no part of a deadlock.
-    let (txn, wait) =
-        (&context.open.txn, if rows_max == 1 { LockWait::Forever } else { LockWait::No });
+    let txn = &context.open.txn;
+    let wait = if rows_max == 1 { LockWait::Forever } else { LockWait::No };
     let batch = txn
         .scan(ScanRequest {
             index_ref: access.rows(),
@@ -362,8 +376,11 @@ async fn fill_batch(
             wait,
         })
         .await?;
-    let (count, keys) = (batch.rows.len(), batch.rows.iter().map(|row| row.key.clone()).collect());
-    let newest = access.lock(txn, keys, Locking { mode: LockMode::Shared, wait }, CommandNumber::NEWEST).await?;
+    let count = batch.rows.len();
+    let keys = batch.rows.iter().map(|row| row.key.clone()).collect();
+    let newest = access
+        .lock(txn, keys, Locking { mode: LockMode::Shared, wait }, CommandNumber::NEWEST)
+        .await?;
     let rows = newest.into_iter().flatten().collect();
     TableWriter::new(context, Rc::clone(access)).backfill(at, rows).await?;
     Ok((count, batch.resume))

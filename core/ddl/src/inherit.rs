@@ -89,7 +89,7 @@ fn check_only(old: &TableDescriptor, new: &TableDescriptor) -> Result<(), SqlErr
     if old.next_column() != new.next_column() {
         return fails("column must be added to");
     }
-    for check in new.checks.iter().filter(|own| !own.no_inherit) {
+    for check in new.checks.iter().filter(|check| !check.no_inherit) {
         match old.checks.iter().find(|was| was.oid == check.oid) {
             None => return fails("constraint must be added to"),
             Some(was) if was.valid != check.valid => {
@@ -145,6 +145,8 @@ pub(crate) async fn replaced(
         partition_rules::check_partition(new, parent)?;
     }
     partition_rules::check_table(new)?;
+
+    // Stop if the change does not concern any child. Only partitions get the indexes of their parent.
     let keeps_rest = (&old.columns, &old.checks, &old.triggers, &old.foreign_keys)
         == (&new.columns, &new.checks, &new.triggers, &new.foreign_keys)
         && how.repeats_nothing()
@@ -160,18 +162,18 @@ pub(crate) async fn replaced(
         foreign_key::raise_versions(new.oid, new.oid, context).await?;
     }
     // New indexes let readers continue.
-    let (against, new) = (
-        if keeps_rest && new.indexes.starts_with(&old.indexes) {
-            TableUse::Write
-        } else {
-            TableUse::Read
-        },
-        Rc::new(new.clone()),
-    );
+    let against = if keeps_rest && new.indexes.starts_with(&old.indexes) {
+        TableUse::Write
+    } else {
+        TableUse::Read
+    };
+    let new = Rc::new(new.clone());
     let needed = needed_for_partitions(old, &new, how);
+
+    // Lock each child and repeat the change. `finish` passes it on to the children of that child.
     for oid in children {
         let find = |catalog: &Catalog| {
-            needed.map_or(Ok(()), |own| context.authorize(catalog, own, oid))?;
+            needed.map_or(Ok(()), |operation| context.authorize(catalog, operation, oid))?;
             if how.is_named && context.check_session(catalog, oid).is_err() {
                 let message = "cannot alter temporary tables of other sessions";
                 return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
@@ -181,6 +183,7 @@ pub(crate) async fn replaced(
         let Some(locked) = lock::bind_against(context, against, find).await? else { continue };
         let mut change = TableChange::new(context, locked);
         change.recursion = Recursion { only: false, ..how.clone() };
+        // A table with several parents is reached several times, but its columns are altered only once.
         if !how.visited.borrow_mut().insert(oid) {
             change.recursion.altered.clear();
         }
@@ -207,27 +210,36 @@ async fn follow_table(
 ) -> Result<(), SqlError> {
     remove_copies(change, new).await?;
     follow_names(&mut change.new, old, new)?;
-    let dropped = old.columns.iter().filter(|own| new.column_by_id(own.id).is_none());
-    follow_columns(change, old, new, dropped.map(|own| own.name.clone()).collect(), how).await?;
-    let known = BTreeSet::from_iter(objects(old).map(|own| own.0));
+    let dropped = old.columns.iter().filter(|column| new.column_by_id(column.id).is_none());
+    follow_columns(change, old, new, dropped.map(|column| column.name.clone()).collect(), how)
+        .await?;
+    let known = BTreeSet::from_iter(objects(old).map(|object| object.0));
     add_copies(change, new, |oid| {
         !known.contains(&oid)
-            && !new.indexes.iter().any(|own| own.oid == oid && own.options.build.is_some())
+            && !new.indexes.iter().any(|index| index.oid == oid && index.options.build.is_some())
     })
     .await?;
-    let is_set =
-        |own: &TriggerDescriptor| !old.triggers.contains(own) || how.switched.contains(&own.name);
-    for wanted in new.triggers.iter().filter(|own| !how.only && is_set(own)) {
+    let is_set = |trigger: &TriggerDescriptor| {
+        !old.triggers.contains(trigger) || how.switched.contains(&trigger.name)
+    };
+    for wanted in new.triggers.iter().filter(|trigger| !how.only && is_set(trigger)) {
         let copy = copy_of(&change.new, wanted.oid);
-        let Some(at) = change.new.triggers.iter().position(|own| Some(own.oid) == copy) else {
+        let Some(at) = change.new.triggers.iter().position(|trigger| Some(trigger.oid) == copy)
+        else {
             continue;
         };
-        let mut own = change.new.triggers.remove(at);
-        match old.triggers.iter().any(|own| own.oid == wanted.oid && own.name != wanted.name) {
-            true => own.name.clone_from(&wanted.name),
-            false => (own.enabled, own.clauses.mode) = (wanted.enabled, wanted.clauses.mode),
+        let mut trigger = change.new.triggers.remove(at);
+        match old
+            .triggers
+            .iter()
+            .any(|old_trigger| old_trigger.oid == wanted.oid && old_trigger.name != wanted.name)
+        {
+            true => trigger.name.clone_from(&wanted.name),
+            false => {
+                (trigger.enabled, trigger.clauses.mode) = (wanted.enabled, wanted.clauses.mode)
+            }
         }
-        super::trigger::add(&mut change.new, own, false)?;
+        super::trigger::add(&mut change.new, trigger, false)?;
     }
     if !how.only && old.skips_references != new.skips_references {
         change.new.skips_references = new.skips_references;
@@ -245,22 +257,25 @@ async fn follow_parent(
     follow_names(&mut change.new, old, new)?;
     // One statement can drop a column or constraint, and add another one with its name.
     let mut kept = new.clone();
-    kept.columns.retain(|own| own.id < old.next_column());
-    kept.checks.retain(|own| old.checks.iter().any(|was| was.oid == own.oid));
+    kept.columns.retain(|column| column.id < old.next_column());
+    kept.checks.retain(|check| old.checks.iter().any(|was| was.oid == check.oid));
     let orphans = super::inheritance::take_orphans(
         &mut change.new,
         &kept,
         &*change.context.open.catalog().await?,
     );
     // After DROP COLUMN with ONLY the column is the child's own, even if another parent has it, too.
-    for lost in old.columns.iter().filter(|own| how.only && new.column_by_id(own.id).is_none()) {
+    for lost in
+        old.columns.iter().filter(|column| how.only && new.column_by_id(column.id).is_none())
+    {
         let id = old.id_in(&change.new, lost.id);
         change.new.inheritance.columns.remove(&id);
     }
     let [columns, checks] = if how.only { Default::default() } else { orphans };
-    change.new.checks.retain(|own| !checks.contains(&own.name));
+    change.new.checks.retain(|check| !checks.contains(&check.name));
     follow_columns(change, old, new, columns, how).await?;
-    for wanted in new.checks.iter().filter(|own| !own.no_inherit && !old.checks.contains(own)) {
+    for wanted in new.checks.iter().filter(|check| !check.no_inherit && !old.checks.contains(check))
+    {
         let count = change.new.checks.len();
         let oid =
             copy_check(change, new.check_in(&change.new, wanted), !kept.passes_check(&wanted.name))
@@ -285,7 +300,7 @@ fn follow_names(
         if was.oid == now.oid
             && was.name != now.name
             && !now.no_inherit
-            && let Some(at) = child.checks.iter().position(|own| own.name == was.name)
+            && let Some(at) = child.checks.iter().position(|check| check.name == was.name)
         {
             super::check::check_unused(child, &now.name)?;
             child.checks[at].name.clone_from(&now.name);
@@ -300,22 +315,22 @@ fn needed_for_partitions(
     new: &TableDescriptor,
     how: &Recursion,
 ) -> Option<Operation> {
-    let known = BTreeSet::from_iter(objects(old).map(|own| own.0));
+    let known = BTreeSet::from_iter(objects(old).map(|object| object.0));
     let mut keys = new
         .indexes
         .iter()
-        .filter(|own| !known.contains(&own.oid))
-        .flat_map(|own| own.options.stored());
+        .filter(|index| !known.contains(&index.oid))
+        .flat_map(|index| index.options.stored());
     let renames = new
         .columns
         .iter()
-        .any(|own| old.column_by_id(own.id).is_some_and(|was| was.name != own.name));
+        .any(|column| old.column_by_id(column.id).is_some_and(|was| was.name != column.name));
     if how.is_named || renames || keys.any(|text| !text.resolved.routines.is_empty()) {
         return Some(Operation::Own);
     }
-    let mut triggers = new.triggers.iter().filter(|own| !known.contains(&own.oid));
+    let mut triggers = new.triggers.iter().filter(|trigger| !known.contains(&trigger.oid));
     triggers
-        .any(|own| own.kind.has(TriggerKind::ROW))
+        .any(|trigger| trigger.kind.has(TriggerKind::ROW))
         .then_some(Operation::Whole(privilege::TRIGGER))
 }
 
@@ -328,18 +343,18 @@ async fn remove_copies(
     change: &mut TableChange<'_>,
     parent: &TableDescriptor,
 ) -> Result<(), SqlError> {
-    let kept = BTreeSet::from_iter(objects(parent).map(|own| own.0));
+    let kept = BTreeSet::from_iter(objects(parent).map(|object| object.0));
     let lost: Vec<_> = change
         .new
         .parent
         .iter_mut()
         .flat_map(|link| link.copies.extract_if(.., |oid, _| !kept.contains(oid)))
-        .map(|(_, own)| own)
+        .map(|(_, copy_oid)| copy_oid)
         .collect();
-    change.new.checks.retain(|own| !lost.contains(&own.oid));
-    change.new.triggers.retain(|own| !lost.contains(&own.oid));
-    change.new.foreign_keys.retain(|own| !lost.contains(&own.oid));
-    while let Some(at) = change.new.indexes.iter().position(|own| lost.contains(&own.oid)) {
+    change.new.checks.retain(|check| !lost.contains(&check.oid));
+    change.new.triggers.retain(|trigger| !lost.contains(&trigger.oid));
+    change.new.foreign_keys.retain(|key| !lost.contains(&key.oid));
+    while let Some(at) = change.new.indexes.iter().position(|index| lost.contains(&index.oid)) {
         alter_table::drop_key(change, at, change.recursion.cascade).await?;
     }
     Ok(())
@@ -362,21 +377,20 @@ async fn follow_columns(
     let is_old =
         |name: &str| new.ordinal(name).is_some_and(|at| new.columns[at].id < old.next_column());
     let altered = change.recursion.altered.clone();
-    for (name, what) in altered.iter().filter(|own| is_old(&own.0)) {
+    for (name, what) in altered.iter().filter(|alteration| is_old(&alteration.0)) {
         alter_column::alter(change, change.ordinal(name)?, what).await?;
     }
     add_columns(change, new, old.next_column(), &how.first_defaults).await?;
-    for (name, what) in
-        altered.iter().filter(|own| !is_old(&own.0) && new.ordinal(&own.0).is_some())
+    for (name, what) in altered
+        .iter()
+        .filter(|alteration| !is_old(&alteration.0) && new.ordinal(&alteration.0).is_some())
     {
         alter_column::alter(change, change.ordinal(name)?, what).await?;
     }
     // A new primary key sets NOT NULL, too.
-    for wanted in new
-        .columns
-        .iter()
-        .filter(|own| old.column_by_id(own.id).is_some_and(|was| was.nullable != own.nullable))
-    {
+    for wanted in new.columns.iter().filter(|column| {
+        old.column_by_id(column.id).is_some_and(|was| was.nullable != column.nullable)
+    }) {
         let at = change.ordinal(&wanted.name)?;
         if how.only && new.routing().is_some() {
             check_only_not_null(&change.new, at, wanted.nullable)?;
@@ -394,9 +408,12 @@ async fn add_columns(
     first_id: u16,
     defaults: &FirstDefaults,
 ) -> Result<(), SqlError> {
-    let (mut table, first) = (change.new.clone(), change.new.columns.len());
-    for added in parent.columns.iter().filter(|own| first_id <= own.id) {
-        let (id, name) = (table.next_column(), &added.name);
+    let mut table = change.new.clone();
+    let first = change.new.columns.len();
+    for added in parent.columns.iter().filter(|column| first_id <= column.id) {
+        let id = table.next_column();
+        let name = &added.name;
+        // An existing column of the same name is merged.
         if let Some(at) = table.ordinal(name) {
             partition_rules::check_type(&table.name, &table.columns[at], added)?;
             alter_table::notice(
@@ -413,6 +430,7 @@ async fn add_columns(
                 format!("tables can have at most {} columns", limit::COLUMNS_MAX),
             ));
         }
+        // Copy the column. Its default must refer to the column ids of the child.
         let mut default = defaults
             .get(name)
             .filter(|_| added.generated.is_none())
@@ -425,7 +443,9 @@ async fn add_columns(
     change
         .extend(Draft::extending(change.context, &*change.context.open.catalog().await?, table))
         .await?;
-    change.new.columns[first..].iter_mut().for_each(|own| *own = own.without_identity());
+
+    // The identity of a column is not inherited.
+    change.new.columns[first..].iter_mut().for_each(|column| *column = column.without_identity());
     Ok(())
 }
 
@@ -436,24 +456,28 @@ pub(crate) async fn add_copies(
     is_new: impl Fn(u32) -> bool,
 ) -> Result<(), SqlError> {
     let facts = PlanFacts::of(change.context).await?;
-    let (part, mut copies) =
-        (Rc::new(change.new.clone()), change.new.parent.clone().unwrap_or_default().copies);
+    let part = Rc::new(change.new.clone());
+    let mut copies = change.new.parent.clone().unwrap_or_default().copies;
     let id = |id| parent.id_in(&part, id);
-    for wanted in parent.indexes.iter().filter(|own| is_new(own.oid)) {
+
+    // Match each new index with an equal one that is not a copy yet, or else create a copy.
+    for wanted in parent.indexes.iter().filter(|index| is_new(index.oid)) {
         change.context.tick(part.indexes.len()).await;
-        let same = part.indexes.iter().find(|own| {
-            own.options.build.is_none()
-                && !copies.values().any(|oid| *oid == own.oid)
-                && is_same_index([(&part, own), (parent, wanted)], &facts)
+        let same = part.indexes.iter().find(|index| {
+            index.options.build.is_none()
+                && !copies.values().any(|oid| *oid == index.oid)
+                && is_same_index([(&part, index), (parent, wanted)], &facts)
         });
         copies.insert(
             wanted.oid,
             match same {
-                Some(own) => own.oid,
+                Some(index) => index.oid,
                 None => change.copy_index(&index_in(&part, parent, wanted)).await?,
             },
         );
     }
+
+    // Copy the checks and foreign keys, with the column ids of the partition.
     for wanted in &parent.checks {
         let is_added = part.parent.is_some() && is_new(wanted.oid);
         copies.insert(
@@ -467,14 +491,14 @@ pub(crate) async fn add_copies(
             set_columns: wanted.set_columns.iter().copied().map(id).collect(),
             ..wanted.clone()
         };
-        let is_same = |own: &&ForeignKeyDescriptor| {
-            !copies.values().any(|oid| *oid == own.oid)
+        let is_same = |candidate: &&ForeignKeyDescriptor| {
+            !copies.values().any(|oid| *oid == candidate.oid)
                 && ForeignKeyDescriptor {
-                    oid: own.oid,
-                    name: own.name.clone(),
-                    valid: own.valid,
+                    oid: candidate.oid,
+                    name: candidate.name.clone(),
+                    valid: candidate.valid,
                     ..key.clone()
-                } == **own
+                } == **candidate
         };
         let known = copies
             .get(&wanted.oid)
@@ -482,17 +506,27 @@ pub(crate) async fn add_copies(
             .or_else(|| Some(part.foreign_keys.iter().find(is_same)?.oid));
         copies.insert(wanted.oid, copy_foreign_key(change, key, known).await?);
     }
-    for wanted in
-        parent.triggers.iter().filter(|own| own.kind.has(TriggerKind::ROW) && is_new(own.oid))
+
+    // Only row triggers are copied.
+    for wanted in parent
+        .triggers
+        .iter()
+        .filter(|trigger| trigger.kind.has(TriggerKind::ROW) && is_new(trigger.oid))
     {
-        let mut own =
+        let mut trigger =
             TriggerDescriptor { oid: change.context.new_number().await?, ..wanted.clone() };
-        own.columns.iter_mut().chain(&mut own.uses).for_each(|own| *own = id(*own));
-        own.condition.iter_mut().for_each(|text| text.move_columns(id));
-        copies.insert(wanted.oid, own.oid);
-        super::trigger::add(&mut change.new, own, false)?;
+        trigger
+            .columns
+            .iter_mut()
+            .chain(&mut trigger.uses)
+            .for_each(|column_id| *column_id = id(*column_id));
+        trigger.condition.iter_mut().for_each(|text| text.move_columns(id));
+        copies.insert(wanted.oid, trigger.oid);
+        super::trigger::add(&mut change.new, trigger, false)?;
     }
     super::trigger_rules::check_child(&change.new)?;
+
+    // Link the partition to its table.
     let is_reordered =
         parent.columns.iter().zip(&part.columns).any(|(one, other)| one.name != other.name);
     change.new.parent = Some(ParentTable { oid: parent.oid, copies, is_reordered });
@@ -505,7 +539,7 @@ async fn copy_check(
     wanted: CheckDescriptor,
     is_added: bool,
 ) -> Result<u32, SqlError> {
-    let known = change.new.checks.iter().position(|own| own.name == wanted.name);
+    let known = change.new.checks.iter().position(|check| check.name == wanted.name);
     let at = known.unwrap_or(change.new.checks.len());
     if known.is_none() {
         super::check::check_unused(&change.new, &wanted.name)?;
@@ -514,11 +548,11 @@ async fn copy_check(
     } else if is_added {
         super::check::merge(&change.new, &wanted, change.context).await?;
     }
-    let own = &mut change.new.checks[at];
-    if wanted.valid && !std::mem::replace(&mut own.valid, true) {
-        change.checks.insert(own.oid);
+    let check = &mut change.new.checks[at];
+    if wanted.valid && !std::mem::replace(&mut check.valid, true) {
+        change.checks.insert(check.oid);
     }
-    Ok(own.oid)
+    Ok(check.oid)
 }
 
 /// The same for a foreign key.
@@ -527,11 +561,12 @@ async fn copy_foreign_key(
     wanted: ForeignKeyDescriptor,
     known: Option<u32>,
 ) -> Result<u32, SqlError> {
-    let (table, is_valid) = (&mut change.new, wanted.valid);
+    let table = &mut change.new;
+    let is_valid = wanted.valid;
     let at = table
         .foreign_keys
         .iter()
-        .position(|own| Some(own.oid) == known)
+        .position(|key| Some(key.oid) == known)
         .unwrap_or(table.foreign_keys.len());
     if at == table.foreign_keys.len() {
         let is_taken = |name: &str| super::check::has_constraint(table, name);
@@ -550,19 +585,19 @@ async fn copy_foreign_key(
             ..wanted
         });
     }
-    let own = &mut table.foreign_keys[at];
-    (own.deferrable, own.deferred) = (wanted.deferrable, wanted.deferred);
-    change.validated.extend((is_valid && !own.valid).then(|| Name::new(&own.name, true, 0)));
-    Ok(own.oid)
+    let key = &mut table.foreign_keys[at];
+    (key.deferrable, key.deferred) = (wanted.deferrable, wanted.deferred);
+    change.validated.extend((is_valid && !key.valid).then(|| Name::new(&key.name, true, 0)));
+    Ok(key.oid)
 }
 
 /// Makes the new indexes of a partitioned table invalid, for ONLY. They become valid when each partition has attached a copy.
 pub(crate) fn await_copies(old: &TableDescriptor, new: &mut TableDescriptor) {
-    if new.routing().is_some_and(|own| !own.parts.is_empty()) {
+    if new.routing().is_some_and(|partitioning| !partitioning.parts.is_empty()) {
         for index in new
             .indexes
             .iter_mut()
-            .filter(|index| old.indexes.iter().all(|own| own.oid != index.oid))
+            .filter(|index| old.indexes.iter().all(|old_index| old_index.oid != index.oid))
         {
             index.options.build = Some(IndexBuild {
                 phase: BuildPhase::Failed,

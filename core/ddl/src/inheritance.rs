@@ -24,7 +24,9 @@ fn invalid(message: String) -> Result<(), SqlError> {
 
 /// Returns the OIDs that `next` reaches from one, and the length of the longest path.
 fn reach(first: u32, next: impl Fn(u32) -> Vec<u32>) -> (BTreeSet<u32>, usize) {
-    let (mut all, mut level, mut count) = (BTreeSet::new(), BTreeSet::from([first]), 0);
+    let mut all = BTreeSet::new();
+    let mut level = BTreeSet::from([first]);
+    let mut count = 0;
     while !level.is_empty() && count <= LEVELS_MAX {
         all.extend(level.iter().copied());
         (level, count) = (level.into_iter().flat_map(&next).collect(), count + 1);
@@ -44,7 +46,10 @@ pub(crate) async fn link(
         context.authorize(catalog, Operation::Own, parent.oid).map(|()| Some(parent))
     };
     let parent = lock::bind(context, find).await?.ok_or_else(|| names::undefined(name))?.value;
-    let (catalog, name) = (context.open.catalog().await?, &parent.name);
+    let catalog = context.open.catalog().await?;
+    let name = &parent.name;
+
+    // The parent must be of a kind that allows inheritance. The link must not be circular, repeated or too deep.
     let kinds = [
         (parent.partitioning.is_some(), "partitioned table"),
         (parent.parent.is_some(), "partition"),
@@ -53,9 +58,11 @@ pub(crate) async fn link(
     ];
     let (below, depth) = reach(table.oid, |oid| catalog.heirs(oid).collect());
     let (_, height) = reach(parent.oid, |oid| {
-        catalog.table_by_oid(oid).map_or(Vec::new(), |own| own.inheritance.parents.clone())
+        catalog
+            .table_by_oid(oid)
+            .map_or(Vec::new(), |ancestor| ancestor.inheritance.parents.clone())
     });
-    if let Some((_, kind)) = kinds.into_iter().find(|own| own.0) {
+    if let Some((_, kind)) = kinds.into_iter().find(|candidate| candidate.0) {
         return Err(SqlError::new(
             sqlstate::WRONG_OBJECT_TYPE,
             format!("cannot inherit from {kind} \"{name}\""),
@@ -114,18 +121,18 @@ pub(crate) fn take_orphans(
     changed: &TableDescriptor,
     catalog: &Catalog,
 ) -> [Vec<String>; 2] {
-    let own = &mut table.inheritance;
-    let stored = own.parents.iter().filter_map(|oid| catalog.table_by_oid(*oid));
+    let inheritance = &mut table.inheritance;
+    let stored = inheritance.parents.iter().filter_map(|oid| catalog.table_by_oid(*oid));
     let parents = Vec::from_iter(
         stored.map(|parent| if parent.oid == changed.oid { changed } else { &**parent }),
     );
     let columns = table.columns.iter().filter(|column| {
         parents.iter().all(|parent| parent.ordinal(&column.name).is_none())
-            && own.columns.remove(&column.id)
+            && inheritance.columns.remove(&column.id)
     });
     let checks = table.checks.iter().filter(|check| {
         !parents.iter().any(|parent| parent.passes_check(&check.name))
-            && own.checks.remove(&check.oid)
+            && inheritance.checks.remove(&check.oid)
     });
     [
         columns.map(|column| column.name.clone()).collect(),
@@ -135,7 +142,9 @@ pub(crate) fn take_orphans(
 
 /// Returns the default of a column in each descendant that loses the column together with a table.
 pub(crate) fn lost_defaults(table: u32, column: &str, catalog: &Catalog) -> Vec<Object> {
-    let (mut losing, mut open, mut defaults) = (BTreeSet::from([table]), vec![table], Vec::new());
+    let mut losing = BTreeSet::from([table]);
+    let mut open = vec![table];
+    let mut defaults = Vec::new();
     while let Some(parent) = open.pop().and_then(|oid| catalog.table_by_oid(oid)) {
         for child in
             catalog.children(parent).into_iter().filter_map(|oid| catalog.table_by_oid(oid))
@@ -145,7 +154,7 @@ pub(crate) fn lost_defaults(table: u32, column: &str, catalog: &Catalog) -> Vec<
                     || child.inheritance.columns.contains(&child.columns[at].id))
                 && catalog
                     .parents(child)
-                    .all(|own| losing.contains(&own.oid) || own.ordinal(column).is_none())
+                    .all(|parent| losing.contains(&parent.oid) || parent.ordinal(column).is_none())
                 && losing.insert(child.oid)
             {
                 open.push(child.oid);
@@ -164,8 +173,9 @@ fn inheriting<'a>(
 ) -> Option<&'a Rc<TableDescriptor>> {
     let (below, _) = reach(table.oid, |oid| catalog.heirs(oid).collect());
     let mut tables = below.iter().filter_map(|oid| catalog.table_by_oid(*oid));
-    tables
-        .find(|own| catalog.parents(own).any(|parent| !below.contains(&parent.oid) && has(parent)))
+    tables.find(|descendant| {
+        catalog.parents(descendant).any(|parent| !below.contains(&parent.oid) && has(parent))
+    })
 }
 
 /// Fails with 42P16 if a column or CHECK constraint would get another name than in a parent or child.
@@ -179,8 +189,12 @@ pub(crate) fn check_rename(
         RenamedPart::Constraint(name) => ("constraint", &name.text),
         RenamedPart::Whole => return Ok(()),
     };
-    let has = |own: &TableDescriptor| {
-        if kind == "column" { own.ordinal(name).is_some() } else { own.passes_check(name) }
+    let has = |relative: &TableDescriptor| {
+        if kind == "column" {
+            relative.ordinal(name).is_some()
+        } else {
+            relative.passes_check(name)
+        }
     };
     if has(table) && what.only && !catalog.children(table).is_empty() {
         invalid(format!("inherited {kind} \"{name}\" must be renamed in child tables too"))
@@ -198,7 +212,8 @@ pub(crate) fn check_action(
     only: bool,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    let is_inherited = |name: &str| catalog.parents(table).any(|own| own.ordinal(name).is_some());
+    let is_inherited =
+        |name: &str| catalog.parents(table).any(|parent| parent.ordinal(name).is_some());
     let skips_children = only && !catalog.children(table).is_empty();
     match action {
         AlterTableAction::Inherit(..) if table.parent.is_some() || table.partitioning.is_some() => {
@@ -212,10 +227,11 @@ pub(crate) fn check_action(
             invalid(format!("cannot drop inherited column \"{name}\""))
         }
         AlterTableAction::DropConstraint { name, .. } => {
+            // A constraint is inherited if it is a partition's copy, or a check that a parent passes on.
             let mut copies = partition_rules::objects(table)
-                .filter(|own| own.1 == "constraint" && table.original_of(own.0).is_some());
-            if copies.any(|own| *own.2 == name.text)
-                || catalog.parents(table).any(|own| own.passes_check(&name.text))
+                .filter(|object| object.1 == "constraint" && table.original_of(object.0).is_some());
+            if copies.any(|object| *object.2 == name.text)
+                || catalog.parents(table).any(|parent| parent.passes_check(&name.text))
             {
                 return invalid(format!(
                     "cannot drop inherited constraint \"{name}\" of relation \"{}\"",
@@ -225,7 +241,8 @@ pub(crate) fn check_action(
             Ok(())
         }
         AlterTableAction::AlterColumn { name, change: ColumnChange::Type { .. } } => {
-            match inheriting(table, |own| own.ordinal(&name.text).is_some(), catalog) {
+            // A descendant may also inherit the column from a table outside this tree.
+            match inheriting(table, |relative| relative.ordinal(&name.text).is_some(), catalog) {
                 _ if is_inherited(&name.text) => {
                     invalid(format!("cannot alter inherited column \"{name}\""))
                 }

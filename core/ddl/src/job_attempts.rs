@@ -85,15 +85,20 @@ impl JobId {
         else {
             return Ok(());
         };
+
+        // Lock the descriptor, and change its next version.
         let wait = LockWait::Timeout(knob::request_timeout());
         let Some(locked) = rows::lock::<TableDescriptor>(txn, table.key(), wait).await? else {
             return Ok(());
         };
         let mut new =
             TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+
+        // The job is the build of an index, or else an entry in the table's list of jobs.
         let index = new.indexes.iter_mut().find(|index| index.oid == self.object);
         if let Some(build) = index.and_then(|index| index.options.build.as_mut()) {
             change(&mut build.attempts, build.session);
+            // An abandoned build fails, if it is still in one of its first two phases.
             if build.attempts.is_abandoned
                 && matches!(build.phase, BuildPhase::DeleteOnly | BuildPhase::WriteOnly)
             {

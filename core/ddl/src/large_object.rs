@@ -14,9 +14,11 @@ use shardforge_sql::store::large_object::{LargeObject, LargeObjectId, LargeObjec
 
 /// Describes an object as the catalog describes others.
 fn secured(id: LargeObjectId, object: &LargeObject) -> (Secured, Protection) {
-    let (of, name) = ((id.database, id.oid, None), format!("large object {}", id.oid));
+    let of = (id.database, id.oid, None);
+    let name = format!("large object {}", id.oid);
     let lists = object.list.iter().map(|list| (0, list.clone())).collect();
-    let (kind, owner) = (SecuredKind::LargeObject, object.owner);
+    let kind = SecuredKind::LargeObject;
+    let owner = object.owner;
     (
         Secured { of, kind, word: "large object", name, owner },
         Protection { of, lists, ..Protection::default() },
@@ -29,15 +31,16 @@ async fn store(
     command: &'static str,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let ((object, protection), catalog) =
-        (secured(locked.id, &locked.object), context.open.catalog().await?);
+    let (object, protection) = secured(locked.id, &locked.object);
+    let catalog = context.open.catalog().await?;
     let list = object.list(Some(&protection), 0);
-    let name =
-        |role| catalog.security.roles.get(&object.role(role)).map_or("public", |own| &own.name);
+    let name = |role| {
+        catalog.security.roles.get(&object.role(role)).map_or("public", |principal| &principal.name)
+    };
     let mut detail = format!("owner {}", name(object.owner));
     for item in &list {
         detail.extend([", ", name(item.grantee), "="]);
-        detail.extend(privilege::each(item.rights).map(|own| own.1));
+        detail.extend(privilege::each(item.rights).map(|privilege| privilege.1));
     }
     locked.object.list = locked.object.list.is_some().then_some(list);
     locked.store().await?;
@@ -121,8 +124,8 @@ pub(crate) async fn sweep(
     what: Sweep<'_>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (mut scan, catalog) =
-        (LargeObjectScan::new(OBJECTS, &[database]), context.open.catalog().await?);
+    let mut scan = LargeObjectScan::new(OBJECTS, &[database]);
+    let catalog = context.open.catalog().await?;
     // Returns `None` for an object to remove.
     let changed = |id, old: &LargeObject| match what {
         Sweep::DropDatabase => None,
@@ -151,7 +154,8 @@ pub(crate) async fn sweep(
     while let Some(batch) = scan.next(&context.open.txn, CommandNumber::NEWEST).await? {
         for found in batch {
             context.tick(2).await;
-            let (id, old) = (LargeObjectId::of_key(&found.key).0, LargeObject::decode(&found)?);
+            let id = LargeObjectId::of_key(&found.key).0;
+            let old = LargeObject::decode(&found)?;
             if changed(id, &old) == Some(old) {
                 continue;
             }
@@ -170,16 +174,17 @@ pub(crate) async fn sweep(
 
 /// Describes the first objects of any database that depend on a role. The caller must have locked the role.
 pub(crate) async fn uses_of(role: u32, context: &ExecContext) -> Result<Vec<String>, SqlError> {
-    let (txn, mut scan, mut uses) =
-        (&context.open.txn, LargeObjectScan::new(OBJECTS, &[]), Vec::new());
+    let txn = &context.open.txn;
+    let mut scan = LargeObjectScan::new(OBJECTS, &[]);
+    let mut uses = Vec::new();
     let _view = txn.view_newest().await?;
     while uses.is_empty()
         && let Some(batch) = scan.next(txn, CommandNumber::NEWEST).await?
     {
         context.tick(batch.len()).await;
         for found in batch {
-            let (oid, object) =
-                (LargeObjectId::of_key(&found.key).0.oid, LargeObject::decode(&found)?);
+            let oid = LargeObjectId::of_key(&found.key).0.oid;
+            let object = LargeObject::decode(&found)?;
             if object.owner == role {
                 uses.push(format!("owner of large object {oid}"));
             } else if has_grantee(&object, &[role]) {

@@ -18,14 +18,15 @@ use shardforge_value::types::DataType;
 impl Draft<'_> {
     /// Adds the columns of another table or view.
     pub(crate) fn like(&mut self, like: &TableLike) -> Result<(), SqlError> {
+        // The source can be a composite type, if no relation has the name.
         let known = names::find_type(self.context, self.catalog, &like.source)?;
         if names::find(self.context, self.catalog, &like.source)?.is_none()
-            && let Some(own) = known
-            && let Some(DataType::Row(row)) = self.catalog.data_type(own.definition.oid, -1)
+            && let Some(descriptor) = known
+            && let Some(DataType::Row(row)) = self.catalog.data_type(descriptor.definition.oid, -1)
         {
             self.context.authorize(self.catalog, Operation::Whole(privilege::USAGE), row.oid)?;
             let columns = super::typed_table::columns_of(&row, self.catalog)?;
-            return columns.iter().try_for_each(|own| self.copy_column(own, like).map(drop));
+            return columns.iter().try_for_each(|column| self.copy_column(column, like).map(drop));
         }
         let found = names::find(self.context, self.catalog, &like.source)?.ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", like.source);
@@ -36,6 +37,7 @@ impl Draft<'_> {
                 // An altered descriptor lacks constraints.
                 let newest = self.catalog.present().table_by_oid(table.oid);
                 let table = newest.filter(|_| self.catalog.is_altered(table.oid)).unwrap_or(table);
+                // Copy all columns first, because a generation expression may refer to a later one.
                 let mut computed = Vec::new();
                 for column in &table.columns {
                     let at = self.copy_column(column, like)?;
@@ -48,9 +50,10 @@ impl Draft<'_> {
                 for at in computed {
                     let mut expr = self.table.columns[at].default.take();
                     expr.iter_mut()
-                        .for_each(|own| own.move_columns(|id| table.id_in(&self.table, id)));
+                        .for_each(|text| text.move_columns(|id| table.id_in(&self.table, id)));
                     self.table.columns[at].default = expr;
                 }
+                // The copied checks and keys refer to the column ids of the new table.
                 if like.including.contains(&LikePart::Constraints) {
                     for check in &table.checks {
                         self.size.add_part(&check.name, [&check.expr])?;
@@ -127,6 +130,7 @@ impl Draft<'_> {
 
     /// Copies keys, indexes and comments.
     fn copy_keys(&mut self, from: &TableDescriptor, like: &TableLike) -> Result<(), SqlError> {
+        // The index of a constraint is added as a new key, with a generated name.
         if like.including.contains(&LikePart::Indexes) {
             for index in &from.indexes {
                 self.size.add_part(&index.name, index.options.stored())?;
@@ -138,21 +142,26 @@ impl Draft<'_> {
                 }
             }
         }
-        for mut own in from
+
+        // Copy the statistics objects, with the column ids of the new table.
+        for mut statistics in from
             .tuning
             .statistics
             .iter()
             .filter(|_| like.including.contains(&LikePart::Statistics))
             .cloned()
         {
-            self.size.add_part(&own.name, &own.expressions)?;
-            own.columns.iter_mut().for_each(|id| *id = from.id_in(&self.table, *id));
-            own.expressions
+            self.size.add_part(&statistics.name, &statistics.expressions)?;
+            statistics.columns.iter_mut().for_each(|id| *id = from.id_in(&self.table, *id));
+            statistics
+                .expressions
                 .iter_mut()
                 .for_each(|text| text.move_columns(|id| from.id_in(&self.table, id)));
-            own.columns.sort_unstable();
-            self.table.tuning.statistics.push(own);
+            statistics.columns.sort_unstable();
+            self.table.tuning.statistics.push(statistics);
         }
+
+        // Copy the comments on columns. `copy_comments` handles those on constraints and indexes later.
         if like.including.contains(&LikePart::Comments) {
             self.commented.push(from.oid);
             for comment in self.catalog.comments_on(from.oid) {
@@ -171,25 +180,32 @@ impl Draft<'_> {
         let table = &self.table;
         for from in self.commented.iter().filter_map(|oid| self.catalog.table_by_oid(*oid)) {
             let checks = from.checks.iter().filter_map(|old| {
-                Some((old.oid, table.checks.iter().find(|own| own.name == old.name)?.oid, false))
+                Some((
+                    old.oid,
+                    table.checks.iter().find(|check| check.name == old.name)?.oid,
+                    false,
+                ))
             });
             let mut free = Vec::from_iter(&table.indexes);
             let indexes = from.indexes.iter().filter_map(|old| {
                 let copy = super::partition_rules::index_in(table, from, old);
-                let at = free.iter().position(|own| {
-                    (&own.columns, own.constraint, own.primary)
+                let at = free.iter().position(|index| {
+                    (&index.columns, index.constraint, index.primary)
                         == (&copy.columns, old.constraint, old.primary)
-                        && own.options.stored().eq(copy.options.stored())
+                        && index.options.stored().eq(copy.options.stored())
                 })?;
                 Some((old.oid, free.remove(at).oid, true))
             });
             for (old, new, is_index) in checks.chain(indexes) {
                 // As in PostgreSQL, the comment on the constraint of an index is not copied.
                 let class = super::comment::CLASS;
-                for own in
-                    self.catalog.comments_on(old).filter(|own| is_index == (own.class == class))
+                for comment in self
+                    .catalog
+                    .comments_on(old)
+                    .filter(|comment| is_index == (comment.class == class))
                 {
-                    super::comment::set(own.class, new, 0, own.text.clone(), self.context).await?;
+                    super::comment::set(comment.class, new, 0, comment.text.clone(), self.context)
+                        .await?;
                 }
             }
         }
@@ -235,6 +251,7 @@ impl Draft<'_> {
         };
         let mut seen = std::collections::BTreeSet::new();
         for (name, constraints) in &create.column_options {
+            // The column must exist, and can be named only once.
             let at = match self.table.ordinal(&name.text) {
                 Some(at) if seen.insert(at) => at as u16,
                 Some(_) => {
@@ -251,6 +268,7 @@ impl Draft<'_> {
                 }
             };
             let mut column = self.table.columns[usize::from(at)].clone();
+            // A new default replaces the one that the column has from its table or type.
             for constraint in constraints {
                 match constraint.kind {
                     ColumnConstraintKind::Identity { .. } => return refused("identity"),

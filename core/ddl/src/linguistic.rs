@@ -19,7 +19,10 @@ pub(crate) async fn run(
     statement: &LinguisticStatement,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (object, catalog) = (&statement.object, context.open.catalog().await?);
+    let object = &statement.object;
+    let catalog = context.open.catalog().await?;
+
+    // Only CREATE continues below.
     let (options, if_not_exists) = match &statement.action {
         LinguisticAction::Create(options, if_not_exists) => (options, *if_not_exists),
         // Indexes record the version of the library. A collation always has the present one.
@@ -30,17 +33,22 @@ pub(crate) async fn run(
         }
         action => return text_search::alter(object, action, context).await,
     };
-    let (schema, name) =
-        (names::schema_for_new(context, &catalog, &object.name)?, object.name.name().text.clone());
-    let (database, word) = (context.facts.database.oid, object.kind.words()[0]);
+
+    // The name must be free among the objects of its kind in the schema.
+    let schema = names::schema_for_new(context, &catalog, &object.name)?;
+    let name = object.name.name().text.clone();
+    let database = context.facts.database.oid;
+    let word = object.kind.words()[0];
     if catalog
         .routines(database)
-        .any(|own| (own.kind(), &own.schema, &own.name) == (word, &schema, &name))
+        .any(|routine| (routine.kind(), &routine.schema, &routine.name) == (word, &schema, &name))
     {
         let error =
             SqlError::new(sqlstate::DUPLICATE_OBJECT, format!("{word} \"{name}\" already exists"));
         return names::skip_or_fail(context, error, if_not_exists);
     }
+
+    // Define the object, and store it as a routine.
     let form = match object.kind {
         RoutineKind::Configuration => text_search::configuration(options, context)?,
         RoutineKind::Dictionary => text_search::dictionary(options, scope(context, &catalog))?,
@@ -48,8 +56,9 @@ pub(crate) async fn run(
     };
     context.named_objects.borrow_mut().extend(form.uses());
     names::hold_schema(context, &schema).await?;
-    let (oid, owner, returns) =
-        (context.new_number().await?, context.facts.user.oid, DataType::Void);
+    let oid = context.new_number().await?;
+    let owner = context.facts.user.oid;
+    let returns = DataType::Void;
     let (parameters, domain, options, resolved) = Default::default();
     routine::store(
         RoutineDescriptor {
@@ -76,8 +85,10 @@ pub(crate) fn find(
     object: &RoutineName,
     scope: CatalogScope<'_>,
 ) -> Result<Rc<RoutineDescriptor>, SqlError> {
-    if let Some(schema) =
-        object.name.schema().filter(|own| !scope.catalog.has_schema(scope.database, &own.text))
+    if let Some(schema) = object
+        .name
+        .schema()
+        .filter(|schema| !scope.catalog.has_schema(scope.database, &schema.text))
     {
         return Err(names::no_schema(&schema.text));
     }
@@ -99,8 +110,8 @@ pub(crate) fn value<'a>(
     let missing = || SqlError::new(sqlstate::SYNTAX_ERROR, format!("{key} requires a parameter"));
     options
         .iter()
-        .rfind(|own| own.0.text == key)
-        .map(|own| own.1.as_ref().ok_or_else(missing))
+        .rfind(|option| option.0.text == key)
+        .map(|option| option.1.as_ref().ok_or_else(missing))
         .transpose()
 }
 

@@ -93,31 +93,33 @@ pub(crate) async fn bind_all<D: Lockable>(
     from: Option<TableUse>,
     find: Finder<'_, D>,
 ) -> Result<Vec<Locked<D>>, SqlError> {
-    let (open, wait) = (&context.open, context.facts.wait);
+    let open = &context.open;
+    let wait = context.facts.wait;
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
         let found = find(&*open.catalog().await?)?;
         if found.is_empty() {
             return Ok(Vec::new());
         }
-        close(found.iter().filter_map(|own| own.table()).collect(), from, context).await?;
+        close(found.iter().filter_map(|descriptor| descriptor.table()).collect(), from, context)
+            .await?;
         let mut locked = Vec::with_capacity(found.len());
-        for own in &found {
+        for descriptor in &found {
             context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
-            locked.extend(rows::lock::<D>(&open.txn, own.key(), wait).await?);
+            locked.extend(rows::lock::<D>(&open.txn, descriptor.key(), wait).await?);
         }
         open.renew_catalog(&context.services).await?;
         let now = find(&*open.catalog().await?)?;
         // Equal tables need no encoding. Others may differ only in the types that the catalog has completed.
-        let is_same = |(own, now): (&Locked<D>, &Rc<D>)| {
-            now.table().is_some() && own.value.table() == now.table()
-                || own.value.encode() == now.encode()
+        let is_same = |(held, now): (&Locked<D>, &Rc<D>)| {
+            now.table().is_some() && held.value.table() == now.table()
+                || held.value.encode() == now.encode()
         };
         if now.is_empty() || locked.len() == now.len() && locked.iter().zip(&now).all(is_same) {
             return Ok(locked
                 .into_iter()
                 .zip(now)
-                .map(|(own, value)| Locked { value, ..own })
+                .map(|(held, value)| Locked { value, ..held })
                 .collect());
         }
     }
@@ -130,10 +132,14 @@ async fn close(
     from: Option<TableUse>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (open, wait) = (&context.open, context.facts.wait);
+    let open = &context.open;
+    let wait = context.facts.wait;
     for table in &tables {
         let catalog = open.catalog().await?;
-        if catalog.ancestors(table).any(|own| context.nesting.tables.borrow().contains(&own.id)) {
+        if catalog
+            .ancestors(table)
+            .any(|ancestor| context.nesting.tables.borrow().contains(&ancestor.id))
+        {
             let message =
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
@@ -147,7 +153,9 @@ async fn close(
     let Some(from) = from else { return Ok(()) };
     for some in tables.chunks(shardforge_kv::knob::tables_at_once()) {
         context.tick(LOOKUP_ROWS * (some.len() - 1)).await;
-        open.txn.lock_tables(&Vec::from_iter(some.iter().map(|own| own.id)), from, wait).await?;
+        open.txn
+            .lock_tables(&Vec::from_iter(some.iter().map(|table| table.id)), from, wait)
+            .await?;
         if from == TableUse::Read {
             for table in some {
                 open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
@@ -203,7 +211,8 @@ pub(crate) async fn used(
         context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
-        let uses = Vec::from_iter(catalog.partition_tree(&table).map(|own| (own.id, what)));
+        let uses =
+            Vec::from_iter(catalog.partition_tree(&table).map(|partition| (partition.id, what)));
         let Some(closed) = open.use_tables(&uses, false) else { return Ok(Some(table)) };
         open.await_tables(closed, &uses, wait, &context.services).await?;
     }
@@ -225,10 +234,10 @@ pub(crate) async fn fence_all(
     mut all: Vec<&Locked<TableDescriptor>>,
 ) -> Result<(), SqlError> {
     // No other transaction can see a new table.
-    all.retain(|own| !context.open.is_new(own.value.id));
+    all.retain(|locked| !context.open.is_new(locked.value.id));
     for some in all.chunks(shardforge_kv::knob::tables_at_once()) {
-        some.iter().for_each(|own| context.open.note_fence(own));
-        let rows = some.iter().map(|own| TableAccess::new(Rc::clone(&own.value)).rows());
+        some.iter().for_each(|locked| context.open.note_fence(locked));
+        let rows = some.iter().map(|locked| TableAccess::new(Rc::clone(&locked.value)).rows());
         context.open.txn.fence_tables(&Vec::from_iter(rows)).await?;
     }
     Ok(())
@@ -271,7 +280,7 @@ pub(crate) async fn user_type(
     oid: u32,
 ) -> Result<Option<Locked<TypeDescriptor>>, SqlError> {
     bind(context, |catalog: &Catalog| {
-        Ok(catalog.type_by_oid(oid).map(|own| Rc::clone(&own.descriptor)))
+        Ok(catalog.type_by_oid(oid).map(|user_type| Rc::clone(&user_type.descriptor)))
     })
     .await
 }

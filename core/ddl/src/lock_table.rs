@@ -67,7 +67,7 @@ async fn lock_one(
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
         let locked = find().await?;
-        for table in locked.iter().filter(|own| !open.is_new(own.id)) {
+        for table in locked.iter().filter(|table| !open.is_new(table.id)) {
             if is_weak {
                 used(context, what, wait, |now| Ok(now.table_by_oid(table.oid).cloned())).await?;
             } else {
@@ -77,7 +77,7 @@ async fn lock_one(
             }
         }
         // The table may have been dropped and created again during the wait.
-        if find().await?.iter().map(|own| own.id).eq(locked.iter().map(|own| own.id)) {
+        if find().await?.iter().map(|table| table.id).eq(locked.iter().map(|table| table.id)) {
             return Ok(());
         }
     }
@@ -97,8 +97,9 @@ fn tables(
         _ => names::table(context, catalog, name)?.oid, // or the error for another kind
     };
     let authority = context.authority(catalog);
-    let (mut open, mut seen, mut found) =
-        (vec![(first, authority.role)], BTreeSet::new(), Vec::new());
+    let mut open = vec![(first, authority.role)];
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
     while let Some((oid, role)) = open.pop() {
         match catalog.relation_by_oid(oid).filter(|_| seen.insert((oid, role))) {
             Some(Relation::View(view)) => {

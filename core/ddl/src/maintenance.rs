@@ -39,11 +39,15 @@ pub async fn call(
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
     let (function, name) = maintenance;
+
+    // An interrupt is authorized for its target session. The other functions need the privilege to call them.
     if let Maintenance::Interrupt { terminates } = function {
         let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
         return context.interrupt(is_chosen, terminates).await.map(Datum::Bool);
     }
     context.authorize_built_in(name)?;
+
+    // Audit each exported block, the first write of a restore, and each check of the replicas.
     let detail = |text: &str| AuditRecord { detail: text.to_owned(), ..AuditRecord::default() };
     match (function, &argument) {
         (Maintenance::Export, Datum::Bytea(_)) => context.audit("backup", detail("one block")),
@@ -54,6 +58,8 @@ pub async fn call(
         _ => {}
     }
     context.open.volatile.forbid_repeat();
+
+    // Only the checks return a list of problems.
     let problems = match (function, argument) {
         (Maintenance::Export, Datum::Bytea(after)) => {
             let block = context
@@ -89,7 +95,8 @@ pub async fn call(
 
 /// Sets this node's counters of the current database and of its tables and indexes to zero.
 fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
-    let (services, database) = (&context.services, context.facts.database.oid);
+    let services = &context.services;
+    let database = context.facts.database.oid;
     for relation in context.catalog()?.relations(database) {
         services.common.statistics.reset_counters(relation.oid());
     }
@@ -102,7 +109,8 @@ fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
 
 fn stored_row(entry: (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
     let (key, value) = entry;
-    let (VersionValue { header, row }, key) = (version::decode_owned(value)?, Key(key.slice(4..)));
+    let VersionValue { header, row } = version::decode_owned(value)?;
+    let key = Key(key.slice(4..));
     let mut reader = Reader::new(&key.0);
     let index_ref = IndexRef {
         table: TableId(reader.u32()?),
@@ -120,7 +128,10 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
             format!("invalid block of a backup: {error}"),
         )
     };
-    let (txn, catalog) = (&context.open.txn, context.catalog()?);
+    let txn = &context.open.txn;
+    let catalog = context.catalog()?;
+
+    // A restore needs a writable transaction and a cluster without relations.
     if context.settings().show("transaction_read_only")? == "on" {
         let message = "cannot restore a backup in a read-only transaction";
         return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
@@ -131,10 +142,14 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
             .hint("Start a node with an empty data directory, and restore into that one."));
     }
     let stored = block_rows(block).map_err(invalid)?;
-    let (mut rows, mut count) = (Vec::new(), 0);
+
+    // Restore the rows of the catalog and of large objects one by one. Collect the others for a bulk load.
+    let mut rows = Vec::new();
+    let mut count = 0;
     for row in stored {
         let row = stored_row(row).map_err(invalid)?;
         count += 1;
+        // The databases of the backup replace the initial catalog rows of the new cluster.
         if row.index_ref.table == SystemTable::Databases.index_ref().table && !txn.has_writes() {
             restore::remove_first_rows(txn, &catalog).await?;
         }
@@ -182,12 +197,12 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
     let object = format!("table {}.{}", quote_ident(&table.schema), quote_ident(&table.name));
     context.audit("check", AuditRecord { action: "read", object, ..AuditRecord::default() });
     let mut problems = Vec::new();
-    for own in catalog.partition_tree(table) {
+    for partition in catalog.partition_tree(table) {
         problems.extend(
             compare_indexes(
-                own,
+                partition,
                 |index| index.options.build.is_none(),
-                &context.as_owner(&catalog, own.owner),
+                &context.as_owner(&catalog, partition.owner),
             )
             .await?,
         );
@@ -208,6 +223,8 @@ pub(crate) async fn compare_indexes(
         .filter(|index| index.id != IndexId(0) && !index.primary && is_chosen(index))
         .map(|index| (index, Entries::default()))
         .collect();
+
+    // Compute the entries that each index should have from the rows.
     let mut rows = Rows::new(&access);
     while let Some(batch) = rows.next(context).await? {
         for found in batch {
@@ -227,6 +244,8 @@ pub(crate) async fn compare_indexes(
             context.tick(1 + indexes.len()).await;
         }
     }
+
+    // Compare them with the stored entries, including those of the terms of an inverted index.
     let mut problems = Vec::new();
     for (index, expected) in indexes {
         let mut stored = Entries::default();

@@ -25,18 +25,24 @@ pub(crate) async fn create(
 ) -> Result<Option<u64>, SqlError> {
     let catalog = context.open.catalog().await?;
     let schema = names::schema_for_new(context, &catalog, &create.name)?;
+
+    // Bind the query. The view also depends on the domains of its columns.
     let mut query = view::query(create, false, context).await?;
     if view::uses_temporary(&query.uses, &catalog) {
         let message = "materialized views must not use temporary tables or views";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
-    let rules = Vec::from_iter(query.fields.iter().map(|own| own.rules));
-    query
-        .uses
-        .extend(rules.iter().filter_map(|own| Some(ViewUse { oid: own.domain?, column: None })));
+    let rules = Vec::from_iter(query.fields.iter().map(|field| field.rules));
+    query.uses.extend(
+        rules
+            .iter()
+            .filter_map(|field_rules| Some(ViewUse { oid: field_rules.domain?, column: None })),
+    );
     query.uses.sort_unstable();
     query.uses.dedup();
     let view = view::describe(create, query, schema, context)?;
+
+    // The name must be free, and the columns must fit into a table.
     if catalog.relation(view.database, &[], Some(&view.schema), &view.name).is_some() {
         return names::skip_or_fail(context, names::exists_already(&view.name), if_not_exists)
             .map(|()| None);
@@ -46,6 +52,8 @@ pub(crate) async fn create(
         let message = format!("tables can have at most {} columns", limit::COLUMNS_MAX);
         return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
     }
+
+    // Create a table with the columns of the query, and store the view in its descriptor.
     let mut draft = Draft::new(context, &catalog, &view.schema, &view.name).await?;
     draft.table.columns = view.as_table().columns;
     for (column, rules) in draft.table.columns.iter_mut().zip(rules) {
@@ -71,15 +79,17 @@ pub(crate) async fn refresh(
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
+
+    // CONCURRENTLY locks out only the writers at first.
     let from = if concurrently { TableUse::Write } else { TableUse::Read };
     let locked =
         lock::bind_against(context, from, find).await?.ok_or_else(|| names::undefined(name))?;
     let mut new = (*locked.value).clone();
-    let Some(own) = &mut new.materialized else {
+    let Some(materialized) = &mut new.materialized else {
         let message = format!("\"{name}\" is not a materialized view");
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     };
-    if concurrently && !own.is_populated {
+    if concurrently && !materialized.is_populated {
         return Err(SqlError::unsupported(
             "CONCURRENTLY for a materialized view that is not populated",
         ));
@@ -89,8 +99,10 @@ pub(crate) async fn refresh(
             "CONCURRENTLY and WITH NO DATA options cannot be used together",
         ));
     }
-    own.is_populated = with_data;
+    materialized.is_populated = with_data;
     new.jobs.clear();
+
+    // Fence the old storage, and give the table a new id.
     lock::fence(context, &locked).await?;
     (new.id, new.version) = (TableId(context.new_number().await?), new.version + 1);
     context.open.made_table(new.id);
@@ -98,6 +110,8 @@ pub(crate) async fn refresh(
     if with_data {
         fill(&Rc::new(new), None, context).await?;
     }
+
+    // Lock out the readers of the old storage only now that the new one is filled.
     if concurrently {
         context.open.txn.exclude_users(locked.value.id, TableUse::Read, context.facts.wait).await?;
     }
@@ -110,9 +124,11 @@ async fn fill(
     context: &Rc<ExecContext>,
 ) -> Result<u64, SqlError> {
     let owners = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
-    let types = table.columns.iter().map(|own| own.ty.oid());
+    let types = table.columns.iter().map(|column| column.ty.oid());
     let plan = match plan {
-        Some(own) if own.plan.fields.iter().map(|field| field.ty.oid()).eq(types) => Rc::clone(own),
+        Some(planned) if planned.plan.fields.iter().map(|field| field.ty.oid()).eq(types) => {
+            Rc::clone(planned)
+        }
         Some(_) => return Err(SqlError::serialization("The columns of the query have changed.")),
         None => table_as::plan(&Query::of_stored(table.oid), owners).await?,
     };

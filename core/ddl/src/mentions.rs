@@ -28,15 +28,18 @@ fn distinct(oids: impl IntoIterator<Item = u32>) -> Vec<u32> {
 
 /// Returns the OIDs in the partition key of a table.
 pub(crate) fn of_partition_key(table: &TableDescriptor) -> impl Iterator<Item = u32> {
-    table.partitioning.iter().map(|own| &own.key.options).flat_map(|own| {
-        own.stored().flat_map(|text| text.uses()).chain(own.tuning.collations.values().copied())
+    table.partitioning.iter().map(|partitioning| &partitioning.key.options).flat_map(|options| {
+        options
+            .stored()
+            .flat_map(|text| text.uses())
+            .chain(options.tuning.collations.values().copied())
     })
 }
 
 fn of_table(table: &TableDescriptor) -> Vec<u32> {
-    let of_columns = table.columns.iter().flat_map(|own| {
-        let of_default = own.default.iter().flat_map(|text| text.uses());
-        of_default.chain(own.user_type()).chain(own.tuning.collation)
+    let of_columns = table.columns.iter().flat_map(|column| {
+        let of_default = column.default.iter().flat_map(|text| text.uses());
+        of_default.chain(column.user_type()).chain(column.tuning.collation)
     });
     let of_parts = table.parts().flat_map(|part| part.3);
     distinct(of_columns.chain(of_parts).chain(of_partition_key(table)).chain(table.of_type))
@@ -44,7 +47,7 @@ fn of_table(table: &TableDescriptor) -> Vec<u32> {
 
 fn of_type(ty: &TypeDescriptor) -> Vec<u32> {
     let fields = if let TypeShape::Composite(fields) = &ty.shape { &fields[..] } else { &[] };
-    distinct(ty.uses().into_iter().chain(fields.iter().filter_map(|own| own.1.user_oid())))
+    distinct(ty.uses().into_iter().chain(fields.iter().filter_map(|field| field.1.user_oid())))
 }
 
 /// Returns the mentions of each user-defined object in a database.
@@ -61,7 +64,7 @@ pub(crate) fn all(catalog: &Catalog, database: u32) -> BTreeMap<u32, Mentions<'_
             all.entry(oid).or_default().routines.push(routine.oid);
         }
     }
-    for ty in catalog.types(database).map(|own| &*own.descriptor) {
+    for ty in catalog.types(database).map(|user_type| &*user_type.descriptor) {
         of_type(ty).into_iter().for_each(|oid| all.entry(oid).or_default().types.push(ty));
     }
     for table in catalog.tables_and_views(database) {

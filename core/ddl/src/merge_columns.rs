@@ -17,35 +17,35 @@ const INVALID_COLUMN_DEFINITION: SqlState = SqlState::new("42611");
 
 /// Combines two definitions of a column, except for their defaults. `what` is its description in errors.
 fn merge(
-    own: &mut ColumnDescriptor,
+    column: &mut ColumnDescriptor,
     other: &ColumnDescriptor,
     what: &str,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    if (&own.ty, own.rules) != (&other.ty, other.rules) {
-        let message = format!("{what} \"{}\" has a type conflict", own.name);
+    if (&column.ty, column.rules) != (&other.ty, other.rules) {
+        let message = format!("{what} \"{}\" has a type conflict", column.name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
-            .detail(format!("{} versus {}", own.ty, other.ty)));
+            .detail(format!("{} versus {}", column.ty, other.ty)));
     }
-    if own.tuning.collation != other.tuning.collation {
-        let [one, two] =
-            [own.tuning.collation, other.tuning.collation].map(|oid| catalog.collation_name(oid));
-        let message = format!("{what} \"{}\" has a collation conflict", own.name);
+    if column.tuning.collation != other.tuning.collation {
+        let [one, two] = [column.tuning.collation, other.tuning.collation]
+            .map(|oid| catalog.collation_name(oid));
+        let message = format!("{what} \"{}\" has a collation conflict", column.name);
         return Err(SqlError::new(sqlstate::COLLATION_MISMATCH, message)
             .detail(format!("\"{one}\" versus \"{two}\"")));
     }
     for (own_value, value, setting) in [
-        (&mut own.tuning.storage, other.tuning.storage, "storage parameter"),
-        (&mut own.tuning.compression, other.tuning.compression, "compression method"),
+        (&mut column.tuning.storage, other.tuning.storage, "storage parameter"),
+        (&mut column.tuning.compression, other.tuning.compression, "compression method"),
     ] {
         if value.is_some_and(|value| *own_value.get_or_insert(value) != value) {
             return Err(SqlError::new(
                 sqlstate::DATATYPE_MISMATCH,
-                format!("{what} \"{}\" has a {setting} conflict", own.name),
+                format!("{what} \"{}\" has a {setting} conflict", column.name),
             ));
         }
     }
-    own.nullable &= other.nullable;
+    column.nullable &= other.nullable;
     Ok(())
 }
 
@@ -64,12 +64,14 @@ impl Draft<'_> {
     /// Adds the columns and CHECK constraints of a locked parent.
     pub(crate) async fn inherit(&mut self, parent: &TableDescriptor) -> Result<(), SqlError> {
         let mut defaults = Vec::new();
+
+        // Add each column, or merge it with the column of the same name from an earlier parent.
         for mut column in parent.columns.iter().map(ColumnDescriptor::without_identity) {
             self.context.tick(1).await;
             let (at, id) = self.place_column(&column.name)?;
             defaults.extend(column.default.take().map(|default| (at, default)));
             self.table.inheritance.columns.insert(id);
-            let Some(own) = self.table.columns.get_mut(at) else {
+            let Some(merged_column) = self.table.columns.get_mut(at) else {
                 self.table.columns.push(ColumnDescriptor {
                     id,
                     missing: None,
@@ -80,28 +82,39 @@ impl Draft<'_> {
             };
             notice(
                 self.context,
-                format!("merging multiple inherited definitions of column \"{}\"", own.name),
+                format!(
+                    "merging multiple inherited definitions of column \"{}\"",
+                    merged_column.name
+                ),
             );
-            merge(own, &column, "inherited column", self.catalog)?;
-            if own.generated != column.generated {
+            merge(merged_column, &column, "inherited column", self.catalog)?;
+            if merged_column.generated != column.generated {
                 return Err(SqlError::new(
                     sqlstate::DATATYPE_MISMATCH,
-                    format!("inherited column \"{}\" has a generation conflict", own.name),
+                    format!(
+                        "inherited column \"{}\" has a generation conflict",
+                        merged_column.name
+                    ),
                 ));
             }
         }
+
+        // Defaults are added when all columns have their ids. Different defaults of two parents are ambiguous.
         for (at, mut default) in defaults {
             default.move_columns(|id| parent.id_in(&self.table, id));
             if *self.table.columns[at].default.get_or_insert_with(|| default.clone()) != default {
                 self.ambiguous.push(at);
             }
         }
-        let (table, facts) = (Rc::new(self.table.clone()), PlanFacts::of(self.context).await?);
+
+        // Copy the checks. Those with the same name must have the same expression.
+        let table = Rc::new(self.table.clone());
+        let facts = PlanFacts::of(self.context).await?;
         for wanted in parent
             .checks
             .iter()
-            .filter(|own| !own.no_inherit)
-            .map(|own| parent.check_in(&table, own))
+            .filter(|check| !check.no_inherit)
+            .map(|check| parent.check_in(&table, check))
         {
             if !table.passes_check(&wanted.name) {
                 let oid = self.context.new_number().await?;
@@ -144,10 +157,12 @@ impl Draft<'_> {
     ) -> Result<(), SqlError> {
         self.size.add_column(&column)?;
         let local_count = self.table.columns.len() - self.table.inheritance.columns.len();
-        let Some(own) = self.table.columns.get_mut(at) else {
+        let Some(inherited_column) = self.table.columns.get_mut(at) else {
             self.table.columns.push(column);
             return Ok(());
         };
+
+        // The column is also inherited. Merge both definitions, and mark the column as local.
         let name = &column.name;
         let merging = format!("merging column \"{name}\" with inherited definition");
         if at == local_count {
@@ -157,9 +172,11 @@ impl Draft<'_> {
                 .detail("User-specified column moved to the position of the inherited column.");
             self.context.notice(shardforge_sql::protocol::NoticeSeverity::Notice, moved);
         }
-        merge(own, &column, "column", self.catalog)?;
-        self.table.inheritance.columns.remove(&own.id);
-        if has_default && own.is_computed() {
+        merge(inherited_column, &column, "column", self.catalog)?;
+        self.table.inheritance.columns.remove(&inherited_column.id);
+
+        // An inherited generation expression cannot be replaced. An inherited default can.
+        if has_default && inherited_column.is_computed() {
             let specifies = |what: &str| {
                 SqlError::new(
                     INVALID_COLUMN_DEFINITION,
@@ -179,8 +196,9 @@ impl Draft<'_> {
                 None => specifies("default"),
             });
         } else if has_default {
-            own.repeats_default = column.repeats_default;
-            (own.default, own.generated) = (column.default, column.generated);
+            inherited_column.repeats_default = column.repeats_default;
+            (inherited_column.default, inherited_column.generated) =
+                (column.default, column.generated);
             self.ambiguous.retain(|other| *other != at);
         }
         Ok(())
@@ -211,7 +229,7 @@ impl Draft<'_> {
         if table
             .checks
             .iter()
-            .any(|own| own.name == new.name && table.inheritance.checks.remove(&own.oid))
+            .any(|check| check.name == new.name && table.inheritance.checks.remove(&check.oid))
         {
             return check::merge(table, &new, self.context).await;
         }

@@ -77,7 +77,8 @@ pub(crate) fn no_schema(name: &str) -> SqlError {
 /// schema.
 pub(crate) async fn hold_schema(context: &ExecContext, schema: &str) -> Result<(), SqlError> {
     let database = context.facts.database.oid;
-    let (open, key) = (&context.open, schema_key(database, schema));
+    let open = &context.open;
+    let key = schema_key(database, schema);
     open.change_catalog()?;
     rows::share(&open.txn, SystemTable::Schemas, key, context.facts.wait).await?;
     open.renew_catalog(&context.services).await?;
@@ -118,7 +119,7 @@ pub(crate) fn find_type(
 ) -> Result<Option<Rc<TypeDescriptor>>, SqlError> {
     check_schema(context, catalog, name)?;
     let known = scope(context, catalog).user_type(name);
-    if known.is_some_and(|own| is_standard_domain(own.descriptor.definition.oid)) {
+    if known.is_some_and(|user_type| is_standard_domain(user_type.descriptor.definition.oid)) {
         let message = format!("permission denied: \"{name}\" is a system type");
         return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
     }
@@ -269,10 +270,12 @@ pub(crate) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
         Some(Relation::Table(_)) => {
             let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
             let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+            // The indexes move with the table, so their names are claimed in the new schema too.
             lock::fence(context, &locked).await?;
             let mut new = (*locked.value).clone();
             (new.schema, new.version) = (to.to_owned(), new.version + 1);
-            let (from, indexes) = (&locked.value.schema, &new.indexes);
+            let from = &locked.value.schema;
+            let indexes = &new.indexes;
             let names = indexes.iter().map(|index| (&index.name, index.oid));
             for (name, oid) in names.chain([(&new.name, new.oid)]) {
                 release(context, new.database, from, name).await?;
@@ -321,7 +324,7 @@ pub(crate) fn choose(
 /// Whether a relation in the schema of a table has a name. The catalog may still have indexes that the statement has dropped.
 pub(crate) fn is_used(catalog: &Catalog, table: &TableDescriptor, name: &str) -> bool {
     match catalog.relation(table.database, &[], Some(&table.schema), name) {
-        Some(Relation::Index(own, _)) if own.oid == table.oid => {
+        Some(Relation::Index(indexed_table, _)) if indexed_table.oid == table.oid => {
             table.indexes.iter().any(|index| index.name == name)
         }
         found => found.is_some(),
@@ -352,7 +355,8 @@ pub(crate) fn choose_unless(
 fn joined(first: &str, second: &str, label: &str) -> String {
     let overhead = label.len() + 1 + usize::from(!second.is_empty());
     let room = NAME_BYTES_MAX.saturating_sub(overhead);
-    let (mut one, mut two) = (first.len(), second.len());
+    let mut one = first.len();
+    let mut two = second.len();
     while room < one + two {
         // Truncate the longer part, as PostgreSQL's `makeObjectName` does.
         if two < one { one -= 1 } else { two -= 1 }

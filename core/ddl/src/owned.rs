@@ -46,13 +46,13 @@ pub(crate) async fn set_owner(oid: u32, owner: u32, context: &ExecContext) -> Re
     replace(context, |catalog| catalog.routine(oid), |new| new.owner = owner).await?;
     replace(
         context,
-        |catalog| catalog.type_by_oid(oid).map(|own| &own.descriptor),
+        |catalog| catalog.type_by_oid(oid).map(|user_type| &user_type.descriptor),
         |new| new.owner = owner,
     )
     .await?;
     replace(
         context,
-        |catalog| catalog.databases().find(|own| own.oid == oid),
+        |catalog| catalog.databases().find(|database| database.oid == oid),
         |new| new.owner = owner,
     )
     .await
@@ -76,16 +76,18 @@ pub(crate) async fn reassign(
     to: &Name,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
-    let (from, owner) = (owners(from, context, &catalog)?, names::role(context, &catalog, to)?.oid);
+    let catalog = context.open.catalog().await?;
+    let here = context.facts.database.oid;
+    let from = owners(from, context, &catalog)?;
+    let owner = names::role(context, &catalog, to)?.oid;
     Box::pin(sweep(here, Sweep::Reassign(&from, owner), context)).await?;
     Box::pin(super::publication::reassign(&from, Some(owner), context)).await?;
     Box::pin(super::subscription::reassign(&from, owner, context)).await?;
     Box::pin(super::statistics::reassign(&from, owner, context)).await?;
     let others = catalog
         .databases()
-        .filter(|own| own.oid != here)
-        .filter_map(|own| catalog.secured(here, own.oid));
+        .filter(|database| database.oid != here)
+        .filter_map(|database| catalog.secured(here, database.oid));
     for object in
         catalog.all_secured(here).chain(others).filter(|object| from.contains(&object.owner))
     {
@@ -115,35 +117,45 @@ pub(crate) async fn remove(
     cascade: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
+    let catalog = context.open.catalog().await?;
+    let here = context.facts.database.oid;
     let roles = owners(roles, context, &catalog)?;
+
+    // Large objects and publications are handled separately.
     Box::pin(sweep(here, Sweep::DropOwned(&roles), context)).await?;
     Box::pin(super::publication::reassign(&roles, None, context)).await?;
-    for own in catalog.security.protections.values().filter(|own| {
-        [here, own.of.1].contains(&own.of.0) && roles.iter().any(|role| mentions(own, *role))
+
+    // Remove the roles from the privileges and policies of this database's objects, and of all databases.
+    for protection in catalog.security.protections.values().filter(|protection| {
+        [here, protection.of.1].contains(&protection.of.0)
+            && roles.iter().any(|role| mentions(protection, *role))
     }) {
         // Without this, a role could remove a restrictive policy that applies to it.
         let authority = context.authority(&catalog);
-        let is_owner = authority.authorize(Operation::Own, own.of.1).is_ok();
+        let is_owner = authority.authorize(Operation::Own, protection.of.1).is_ok();
         // As with REVOKE, a privilege on an object of another role needs its grantor.
         let may_revoke = |grantor: u32| {
-            is_owner || own.of.2.is_some() || authority.reaches(grantor, Reach::Privileges)
+            is_owner || protection.of.2.is_some() || authority.reaches(grantor, Reach::Privileges)
         };
-        grant::edit(own.of, context, |own| {
-            own.lists.retain(|_, list| {
+        grant::edit(protection.of, context, |protection| {
+            protection.lists.retain(|_, list| {
                 list.retain(|item| !roles.contains(&item.grantee) || !may_revoke(item.grantor));
-                !roles.contains(&own.of.1)
+                !roles.contains(&protection.of.1)
             });
-            own.policies.retain_mut(|policy| {
+            protection.policies.retain_mut(|policy| {
                 policy.roles.retain(|role| !is_owner || !roles.contains(role));
                 !policy.roles.is_empty()
             });
-            grant::remove_unfounded(own);
-            own.lists.retain(|column, list| !list.is_empty() || *column == 0 && own.of.2.is_none());
+            grant::remove_unfounded(protection);
+            protection.lists.retain(|column, list| {
+                !list.is_empty() || *column == 0 && protection.of.2.is_none()
+            });
             Ok(())
         })
         .await?;
     }
+
+    // Drop the objects that the roles own in this database, with their dependents.
     let root = |Secured { of: (_, oid, _), kind, .. }| match kind {
         SecuredKind::Table | SecuredKind::Sequence => Some(Object::Relation(oid)),
         SecuredKind::Routine => Some(Object::Routine(oid)),
@@ -154,13 +166,15 @@ pub(crate) async fn remove(
     let locate = |catalog: &Catalog| {
         let statistics = catalog
             .statistics_objects(here)
-            .filter(|own| own.1.owner.is_some_and(|own| roles.contains(&own)));
+            .filter(|statistics| statistics.1.owner.is_some_and(|owner| roles.contains(&owner)));
         Ok((
             catalog
                 .all_secured(here)
                 .filter(|object| roles.contains(&object.owner))
                 .filter_map(root)
-                .chain(statistics.map(|(table, own)| Object::Part(table.oid, own.oid)))
+                .chain(
+                    statistics.map(|(table, statistics)| Object::Part(table.oid, statistics.oid)),
+                )
                 .collect(),
             Vec::new(),
         ))
@@ -172,39 +186,53 @@ pub(crate) async fn remove(
 pub(crate) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), SqlError> {
     let owned = catalog
         .databases()
-        .flat_map(|own| catalog.all_secured(own.oid))
+        .flat_map(|database| catalog.all_secured(database.oid))
         .filter(|object| object.owner == role.oid)
         .map(|object| format!("owner of {}", described(catalog, &object)));
-    let granted =
-        catalog.security.protections.values().filter(|own| mentions(own, role.oid)).filter_map(
-            |own| match own.of {
-                (_, _, Some(_)) => Some("default privileges".to_owned()),
-                (database, oid, None) => catalog
-                    .secured(database, oid)
-                    .map(|object| format!("privileges for {}", described(catalog, &object))),
-            },
-        );
+    let granted = catalog
+        .security
+        .protections
+        .values()
+        .filter(|protection| mentions(protection, role.oid))
+        .filter_map(|protection| match protection.of {
+            (_, _, Some(_)) => Some("default privileges".to_owned()),
+            (database, oid, None) => catalog
+                .secured(database, oid)
+                .map(|object| format!("privileges for {}", described(catalog, &object))),
+        });
     let statistics = catalog
         .databases()
-        .flat_map(|own| catalog.statistics_objects(own.oid))
-        .filter(|own| own.1.owner == Some(role.oid));
-    let owned = owned.chain(statistics.map(|(table, own)| {
-        format!("owner of statistics object {}.{}", own.schema_in(table, catalog), own.name)
+        .flat_map(|database| catalog.statistics_objects(database.oid))
+        .filter(|statistics| statistics.1.owner == Some(role.oid));
+    let owned = owned.chain(statistics.map(|(table, statistics)| {
+        format!(
+            "owner of statistics object {}.{}",
+            statistics.schema_in(table, catalog),
+            statistics.name
+        )
     }));
-    let publications =
-        catalog.databases().flat_map(|own| &own.publications).filter(|own| own.owner == role.oid);
-    let owned = owned.chain(publications.map(|own| format!("owner of publication {}", own.name)));
-    let subscriptions =
-        catalog.databases().flat_map(|own| &own.subscriptions).filter(|own| own.owner == role.oid);
-    let owned = owned.chain(subscriptions.map(|own| format!("owner of subscription {}", own.name)));
+    let publications = catalog
+        .databases()
+        .flat_map(|database| &database.publications)
+        .filter(|publication| publication.owner == role.oid);
+    let owned = owned.chain(
+        publications.map(|publication| format!("owner of publication {}", publication.name)),
+    );
+    let subscriptions = catalog
+        .databases()
+        .flat_map(|database| &database.subscriptions)
+        .filter(|subscription| subscription.owner == role.oid);
+    let owned = owned.chain(
+        subscriptions.map(|subscription| format!("owner of subscription {}", subscription.name)),
+    );
     refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
 }
 
 /// Returns the kind and the name of an object. A function has the types of its parameters.
 fn described(catalog: &Catalog, object: &Secured) -> String {
     let oids: Vec<u32> = match (catalog.routine(object.of.1), by_id(FunctionId(object.of.1))) {
-        (Some(own), _) if own.form.is_callable() => own.declared_oids().collect(),
-        (_, Some(own)) => own.args.to_vec(),
+        (Some(routine), _) if routine.form.is_callable() => routine.declared_oids().collect(),
+        (_, Some(function)) => function.args.to_vec(),
         _ => return format!("{} {}", object.word, object.name),
     };
     let types = oids

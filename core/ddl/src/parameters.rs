@@ -71,9 +71,10 @@ pub(crate) fn set(
     kind: &str,
     options: &[StorageOption],
 ) -> Result<(), SqlError> {
-    all.retain(|own| options.iter().all(|new| new.name.text != own.0));
+    all.retain(|parameter| options.iter().all(|new| new.name.text != parameter.0));
     for option in options {
-        let (name, value) = (option.name.text.as_str(), option.value.as_deref().unwrap_or("true"));
+        let name = option.name.text.as_str();
+        let value = option.value.as_deref().unwrap_or("true");
         match name {
             "sharding" if value == "hash" => continue,
             "oids" if matches!(parse_bool(value), Ok(false)) => continue,
@@ -89,7 +90,7 @@ pub(crate) fn set(
                     "tables declared WITH OIDS are not supported",
                 ));
             }
-            _ if all.iter().any(|own| own.0 == name) => {
+            _ if all.iter().any(|parameter| parameter.0 == name) => {
                 return Err(invalid(format!("parameter \"{name}\" specified more than once")));
             }
             _ => check(kind, name, value)?,
@@ -105,7 +106,7 @@ pub(crate) fn set_of_class(
     class: &str,
     options: &[StorageOption],
 ) -> Result<(), SqlError> {
-    let kind = ["bloom_ops", "multi_ops"].into_iter().find(|own| class.ends_with(own));
+    let kind = ["bloom_ops", "multi_ops"].into_iter().find(|suffix| class.ends_with(suffix));
     let kind =
         kind.or((class.starts_with("gist_") || class == "tsvector_ops").then_some("signature_ops"));
     set(
@@ -120,17 +121,18 @@ pub(crate) fn reset(
     all: &mut StorageParameters,
     options: &[StorageOption],
 ) -> Result<(), SqlError> {
-    if options.iter().any(|own| own.value.is_some()) {
+    if options.iter().any(|option| option.value.is_some()) {
         return Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
             "RESET must not include values for parameters",
         ));
     }
-    all.retain(|own| options.iter().all(|old| old.name.text != own.0));
+    all.retain(|parameter| options.iter().all(|old| old.name.text != parameter.0));
     Ok(())
 }
 
 fn check(kind: &str, name: &str, value: &str) -> Result<(), SqlError> {
+    // The only namespace is `toast`, for tables.
     let (kind, name) = match name.split_once('.') {
         Some(("toast", name)) if kind == "heap" => ("toast", name),
         Some((space, _)) => {
@@ -141,10 +143,13 @@ fn check(kind: &str, name: &str, value: &str) -> Result<(), SqlError> {
     // Each key of a Bloom index has a parameter.
     let is_of_key = kind == "bloom" && (1..=32).any(|key| name == format!("col{key}"));
     let listed = if is_of_key { "col1" } else { name };
-    let known =
-        PARAMETERS.iter().find(|own| own.0 == listed && own.1.split(' ').any(|own| own == kind));
+    let known = PARAMETERS.iter().find(|parameter| {
+        parameter.0 == listed && parameter.1.split(' ').any(|listed_kind| listed_kind == kind)
+    });
     let (.., values) =
         known.ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
+
+    // Parse the value. A number must also be within the bounds of the parameter.
     let malformed =
         |ty: &str| invalid(format!("invalid value for {ty} option \"{name}\": {value}"));
     let number = |ty: &str| value.trim().parse::<f64>().map_err(|_| malformed(ty));

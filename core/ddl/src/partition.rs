@@ -48,8 +48,8 @@ async fn change_parts(
 ) -> Result<(), SqlError> {
     let locked = lock_again(table, context).await?;
     let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
-    if let Some(own) = &mut new.partitioning {
-        change(own);
+    if let Some(partitioning) = &mut new.partitioning {
+        change(partitioning);
     }
     alter::replace(context, &locked, &new).await
 }
@@ -88,13 +88,14 @@ pub(crate) async fn alter(
 
 /// Gives a partition a CHECK constraint for its bounds, unless it has one or they contain a hash.
 async fn keep_bounds(change: &mut TableChange<'_>) -> Result<(), SqlError> {
-    let (context, part) = (change.context, Rc::clone(&change.old.value));
+    let context = change.context;
+    let part = Rc::clone(&change.old.value);
     let catalog = context.open.catalog().await?;
     let has_hash = catalog
         .ancestors(&part)
         .skip(1)
-        .flat_map(|own| own.routing())
-        .any(|own| own.strategy == ast::PartitionStrategy::Hash);
+        .flat_map(|ancestor| ancestor.routing())
+        .any(|partitioning| partitioning.strategy == ast::PartitionStrategy::Hash);
     let text = constraint_text(context, &catalog, &part)
         .filter(|_| !has_hash && !is_bound_implied(&part, &catalog, context));
     let Some(text) = text.as_ref().and_then(Datum::as_str) else { return Ok(()) };
@@ -118,8 +119,8 @@ pub(crate) async fn attach(
     bound: &ast::WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (parent, table) =
-        (lock_again(parent, context).await?.value, lock_again(table, context).await?.value);
+    let parent = lock_again(parent, context).await?.value;
+    let table = lock_again(table, context).await?.value;
     let Some(routing) = parent.routing() else {
         return Err(SqlError::new(
             sqlstate::INVALID_OBJECT_DEFINITION,
@@ -151,11 +152,9 @@ pub(crate) async fn link(
     bound: PartitionBound<Datum>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    change_parts(parent, context, |own| own.add(table, bound)).await?;
-    let (parent, mut change) = (
-        lock_again(parent, context).await?.value,
-        TableChange::new(context, lock_again(table, context).await?),
-    );
+    change_parts(parent, context, |partitioning| partitioning.add(table, bound)).await?;
+    let parent = lock_again(parent, context).await?.value;
+    let mut change = TableChange::new(context, lock_again(table, context).await?);
     inherit::add_copies(&mut change, &parent, |_| true).await?;
     change.finish().await
 }
@@ -167,6 +166,8 @@ async fn check_rows(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
+
+    // No rows need to be read if the CHECK constraints imply the bounds.
     let Some(table) =
         catalog.table_by_oid(oid).filter(|table| !is_bound_implied(table, &catalog, context))
     else {
@@ -175,14 +176,16 @@ async fn check_rows(
     let owners =
         Box::new(context.as_owner(&catalog, catalog.parent_of(table).unwrap_or(table).owner));
     for part in catalog.partition_tree(table) {
-        let keys = catalog.ancestors(table).flat_map(|own| {
-            own.partitioning
+        // Decode only the columns of the partition keys, at their positions in this partition.
+        let keys = catalog.ancestors(table).flat_map(|ancestor| {
+            ancestor
+                .partitioning
                 .iter()
-                .flat_map(|key| key.key.ordinals(own))
-                .filter_map(|at| own.ordinal_in(part, at))
+                .flat_map(|key| key.key.ordinals(ancestor))
+                .filter_map(|at| ancestor.ordinal_in(part, at))
         });
-        let (wanted, access) =
-            (Vec::from_iter(BTreeSet::from_iter(keys)), access_in(&catalog, part));
+        let wanted = Vec::from_iter(BTreeSet::from_iter(keys));
+        let access = access_in(&catalog, part);
         let mut rows = Rows::new(&access);
         while let Some(batch) = rows.next(context).await? {
             for found in batch {
@@ -206,6 +209,8 @@ async fn check_rows(
 fn is_bound_implied(table: &Rc<TableDescriptor>, catalog: &Catalog, context: &ExecContext) -> bool {
     let access = access_in(catalog, table);
     let Ok(rules) = constraints::rules(&access, context) else { return false };
+
+    // A CHECK constraint also accepts a null result, so such a condition proves nothing.
     let is_certain = |condition: &Expr| {
         let mut is_certain = true;
         condition.walk(&mut |part| {
@@ -226,10 +231,12 @@ fn is_bound_implied(table: &Rc<TableDescriptor>, catalog: &Catalog, context: &Ex
             .iter()
             .zip(&rules.checks)
             .filter(|(check, _)| check.valid)
-            .map(|(_, own)| own.normalized())
+            .map(|(_, condition)| condition.normalized())
             .filter(is_certain)
             .collect(),
     );
+
+    // The conditions must imply the bound at each level. A partition with reordered columns never qualifies.
     catalog.ancestors(table).all(|part| {
         catalog.parent_of(part).is_none_or(|parent| {
             !part.is_reordered()
@@ -247,53 +254,64 @@ async fn detach(
     keeps_bounds: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (table, catalog) = (&parent.name, context.open.catalog().await?);
+    let table = &parent.name;
+    let catalog = context.open.catalog().await?;
     let part = names::table(context, &catalog, name)?;
-    if part.parent.as_ref().is_none_or(|own| own.oid != parent.oid) {
+    if part.parent.as_ref().is_none_or(|link| link.oid != parent.oid) {
         return Err(SqlError::new(
             sqlstate::UNDEFINED_TABLE,
             format!("relation \"{name}\" is not a partition of relation \"{table}\""),
         ));
     }
-    let referring =
-        Vec::from_iter(catalog.ancestors(&parent).flat_map(|own| catalog.references_to(own.oid)));
+
+    // Perform the pending checks of all tables that foreign keys connect, and give them new versions.
+    let referring = Vec::from_iter(
+        catalog.ancestors(&parent).flat_map(|ancestor| catalog.references_to(ancestor.oid)),
+    );
     for oid in parent
         .foreign_keys
         .iter()
         .map(|key| key.table)
-        .chain(referring.iter().map(|(own, _)| own.oid))
+        .chain(referring.iter().map(|(referring_table, _)| referring_table.oid))
         .chain([part.oid])
     {
         settle_table(oid, context).await?;
         foreign_key::raise_versions(oid, 0, context).await?;
     }
+
+    // Remove the link on both sides, and the inherited triggers.
     let mut change = TableChange::new(context, lock_again(part.oid, context).await?);
     if keeps_bounds {
         keep_bounds(&mut change).await?;
     }
     remove(parent.oid, part.oid, context).await?;
-    change.new.triggers.retain(|own| change.old.value.original_of(own.oid).is_none());
+    change.new.triggers.retain(|trigger| change.old.value.original_of(trigger.oid).is_none());
     change.new.parent = None;
     change.finish().await?;
+
+    // No row may still refer to a row of the detached partition.
     let now = context.open.catalog().await?;
-    for (table, at) in now.ancestors(&parent).flat_map(|own| now.references_to(own.oid)) {
-        for own in now.partition_tree(table) {
-            let (part, name) = (&part.name, &table.foreign_keys[*at].name);
+    for (table, at) in now.ancestors(&parent).flat_map(|ancestor| now.references_to(ancestor.oid)) {
+        for referring_part in now.partition_tree(table) {
+            let part = &part.name;
+            let name = &table.foreign_keys[*at].name;
             let message =
                 format!("removing partition \"{part}\" violates foreign key constraint \"{name}\"");
-            for key in
-                own.foreign_keys.iter().filter(|key| key.table == table.foreign_keys[*at].table)
+            for key in referring_part
+                .foreign_keys
+                .iter()
+                .filter(|key| key.table == table.foreign_keys[*at].table)
             {
-                foreign_key::validate(context, own, key).await.map_err(|error| {
+                foreign_key::validate(context, referring_part, key).await.map_err(|error| {
                     match error.state {
                         sqlstate::FOREIGN_KEY_VIOLATION => {
                             let key = error
                                 .detail
                                 .as_ref()
-                                .and_then(|own| own.rsplit_once(" is not present in table "));
+                                .and_then(|detail| detail.rsplit_once(" is not present in table "));
                             let detail = format!(
                                 "{} is still referenced from table \"{}\".",
-                                key.map_or("Key", |own| own.0),
+                                key.map_or("Key", |halves| halves.0),
                                 table.name
                             );
                             SqlError::new(error.state, message.clone())
@@ -311,7 +329,10 @@ async fn detach(
 
 /// Removes a partition from the descriptor of its table.
 pub(crate) async fn remove(table: u32, part: u32, context: &ExecContext) -> Result<(), SqlError> {
-    change_parts(table, context, |own| own.parts.retain(|own| own.oid != part)).await
+    change_parts(table, context, |partitioning| {
+        partitioning.parts.retain(|partition| partition.oid != part)
+    })
+    .await
 }
 
 /// ALTER INDEX … ATTACH PARTITION.
@@ -331,8 +352,12 @@ pub(crate) async fn attach_index(
         lock::bind(context, |catalog: &Catalog| Ok(Some(find(catalog)?.0))).await?;
         find(&*context.open.catalog().await?)
     };
-    let ((parent, at), (part, own)) = (lock(name).await?, lock(copy).await?);
-    let (wanted, index) = (&parent.indexes[at], &part.indexes[own]);
+
+    // Lock the partitioned table first, and then the partition.
+    let (parent, at) = lock(name).await?;
+    let (part, copy_at) = lock(copy).await?;
+    let wanted = &parent.indexes[at];
+    let index = &part.indexes[copy_at];
     let refused = |state, detail: String| {
         Err(SqlError::new(
             state,
@@ -343,7 +368,9 @@ pub(crate) async fn attach_index(
         )
         .detail(detail))
     };
-    if part.index_copy(wanted.oid) != Some(own) {
+
+    // Link the index, unless it is already the copy. It must be equal, and neither side may have another link.
+    if part.index_copy(wanted.oid) != Some(copy_at) {
         let unready = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
         if part.parent.as_ref().is_none_or(|link| link.oid != parent.oid) {
             return refused(
@@ -376,6 +403,8 @@ pub(crate) async fn attach_index(
         change.new.parent.iter_mut().for_each(|link| link.copies.extend([(wanted.oid, index.oid)]));
         change.finish().await?;
     }
+
+    // The index of the table becomes valid when each partition has a copy.
     validate_index(parent.oid, wanted.oid, context).await
 }
 
@@ -383,24 +412,25 @@ pub(crate) async fn attach_index(
 async fn validate_index(table: u32, index: u32, context: &ExecContext) -> Result<(), SqlError> {
     let mut next = Some((table, index));
     while let Some((table, oid)) = next {
-        let (mut change, catalog) = (
-            TableChange::new(context, lock_again(table, context).await?),
-            context.open.catalog().await?,
-        );
-        let mut parts =
-            change.new.partitions().iter().filter_map(|own| catalog.table_by_oid(own.oid));
+        let mut change = TableChange::new(context, lock_again(table, context).await?);
+        let catalog = context.open.catalog().await?;
+        let mut parts = change
+            .new
+            .partitions()
+            .iter()
+            .filter_map(|partition| catalog.table_by_oid(partition.oid));
         if !parts.all(|part| {
             part.index_copy(oid).is_some_and(|at| part.indexes[at].options.build.is_none())
         }) {
             break;
         }
-        next = change.new.parent.as_ref().map(|own| own.oid).zip(change.new.original_of(oid));
+        next = change.new.parent.as_ref().map(|link| link.oid).zip(change.new.original_of(oid));
         change
             .new
             .indexes
             .iter_mut()
-            .filter(|own| own.oid == oid)
-            .for_each(|own| own.options.build = None);
+            .filter(|stored_index| stored_index.oid == oid)
+            .for_each(|stored_index| stored_index.options.build = None);
         change.finish().await?;
     }
     Ok(())

@@ -42,6 +42,8 @@ pub(crate) fn key(
         return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
     }
     keys.iter().try_for_each(|key| check_columns(key, table))?;
+
+    // The key is described like that of an index.
     let mut options = IndexOptions::default();
     let method = strategy.method();
     let with_hint = |error: SqlError| {
@@ -59,10 +61,12 @@ _ => error,
         context,
     )
     .map_err(with_hint)?;
-    let mut own = Partitioning::new(*strategy, columns, options);
+    let mut partitioning = Partitioning::new(*strategy, columns, options);
+
+    // Each key needs an operator class, and a type and a collation that the strategy supports.
     for (at, key) in keys.iter().enumerate() {
-        let ty = &own.key.key_type(table, own.key.columns[at].column).clone();
-        own.key.options.classes[at] = class(key, method, ty)?;
+        let ty = &partitioning.key.key_type(table, partitioning.key.columns[at].column).clone();
+        partitioning.key.options.classes[at] = class(key, method, ty)?;
         let is_hash = *strategy == PartitionStrategy::Hash;
         if is_hash && !ty.has_hash() {
             return Err(with_hint(super::index::no_default_class(ty, method)));
@@ -72,17 +76,22 @@ _ => error,
             return Err(SqlError::unsupported("this collation in a partition key"));
         }
     }
-    if own.key.options.stored().any(|text| text.columns().next().is_none()) {
+    if partitioning.key.options.stored().any(|text| text.columns().next().is_none()) {
         return Err(invalid("cannot use constant expression as partition key"));
     }
-    Ok(Box::new(own))
+    Ok(Box::new(partitioning))
 }
 
 /// Returns the operator class of a key, unless it is the default. Those for patterns have the order of bytes, as all keys do.
 fn class(key: &IndexElement, method: &str, ty: &DataType) -> Result<Option<String>, SqlError> {
-    let default = OperatorClass::default_of(method, ty).map(|own| own.name);
-    match (key.class.as_ref().map(|own| &*own.name().text).filter(|own| Some(*own) != default), ty)
-    {
+    let default = OperatorClass::default_of(method, ty).map(|class| class.name);
+    match (
+        key.class
+            .as_ref()
+            .map(|class_name| &*class_name.name().text)
+            .filter(|class_name| Some(*class_name) != default),
+        ty,
+    ) {
         (None, _) => Ok(None),
         (
             Some(name @ ("text_pattern_ops" | "varchar_pattern_ops" | "varchar_ops")),
@@ -100,11 +109,11 @@ fn class(key: &IndexElement, method: &str, ty: &DataType) -> Result<Option<Strin
 fn check_columns(key: &IndexElement, table: &TableDescriptor) -> Result<(), SqlError> {
     for name in key.value.expr.column_references().iter().filter_map(|names| names.last()) {
         let is_whole = table.ordinal(&name.text).is_none() && name.text == table.name;
-        let mut read = table.columns.iter().filter(|own| is_whole || own.name == name.text);
-        if let Some(own) = read.find(|own| own.is_computed()) {
+        let mut read = table.columns.iter().filter(|column| is_whole || column.name == name.text);
+        if let Some(column) = read.find(|column| column.is_computed()) {
             let error =
                 invalid("cannot use generated column in partition key").at(key.value.position);
-            return Err(error.detail(format!("Column \"{}\" is a generated column.", own.name)));
+            return Err(error.detail(format!("Column \"{}\" is a generated column.", column.name)));
         } else if name.position == key.value.position && table.ordinal(&name.text).is_none() {
             let message = format!("column \"{name}\" named in partition key does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position));
@@ -116,35 +125,40 @@ fn check_columns(key: &IndexElement, table: &TableDescriptor) -> Result<(), SqlE
 /// Computes the bound of the partition `name`, and checks it against the other partitions.
 pub(crate) async fn bound(
     table: &TableDescriptor,
-    own: &Partitioning,
+    partitioning: &Partitioning,
     name: &str,
     written: &WrittenBound,
     context: &ExecContext,
 ) -> Result<PartitionBound<Datum>, SqlError> {
     let wrong = |message: String| SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message);
     let facts = PlanFacts::of(context).await?;
+
+    // Evaluates one constant of the bound in the type of its key.
     let value = async |expr: &Expr, key: &IndexColumn| {
         check_constant(expr)?;
-        let (ty, name) = (own.key.key_type(table, key.column), own.key.key_name(table, key.column));
+        let ty = partitioning.key.key_type(table, key.column);
+        let name = partitioning.key.key_name(table, key.column);
         let precision =
             table.columns.get(usize::from(key.column)).and_then(|column| column.rules.precision);
         let value = match precision
-            .map_or(Ok(None), |own| super::default::interval(expr, ty, own, context))?
+            .map_or(Ok(None), |digits| super::default::interval(expr, ty, digits, context))?
         {
-            Some(own) => shardforge_value::expr::Expr::constant(own),
+            Some(interval) => shardforge_value::expr::Expr::constant(interval),
             None => bind_written(expr, StoredKind::Default(ty, &name), &facts)?.0,
         };
         let value = restricted(value, ty, TypeRules { precision, ..TypeRules::default() });
         Evaluator::of(context).value(&value, &[]).await.map(|value| value.without_padding())
     };
+
+    // Evaluates FROM or TO, which has one value for each key.
     let end = async |written: &[RangeEnd<Box<Expr>>], word: &str, places: &[u32]| {
-        if written.len() != own.key.columns.len() {
+        if written.len() != partitioning.key.columns.len() {
             return Err(wrong(format!(
                 "{word} must specify exactly one value per partitioning column"
             )));
         }
         let mut all = Vec::new();
-        for (end, key) in written.iter().zip(&own.key.columns) {
+        for (end, key) in written.iter().zip(&partitioning.key.columns) {
             all.push(match end {
                 RangeEnd::Min => RangeEnd::Min,
                 RangeEnd::Value(expr) => RangeEnd::Value(value(expr, key).await?),
@@ -164,12 +178,14 @@ pub(crate) async fn bound(
             let mut all = Vec::new();
             let mut size = InputSize::default();
             for expr in exprs {
-                all.push(size.counted(value(expr, &own.key.columns[0]).await?)?);
+                all.push(size.counted(value(expr, &partitioning.key.columns[0]).await?)?);
             }
             PartitionBound::List(all)
         }
     };
-    check_free(own, name, &bound, written, context).await?;
+    check_free(partitioning, name, &bound, written, context).await?;
+
+    // Remove duplicates only after the check, whose error positions follow the written list.
     if let PartitionBound::List(all) = &mut bound {
         let mut seen = BTreeSet::new();
         all.retain(|value| seen.insert(value.clone()));
@@ -230,18 +246,20 @@ fn check_end(end: &[RangeEnd<Datum>], places: &[u32]) -> Result<(), SqlError> {
 }
 
 async fn check_free(
-    own: &Partitioning,
+    partitioning: &Partitioning,
     name: &str,
     bound: &PartitionBound<Datum>,
     written: &WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    if PARTITIONS_MAX <= own.parts.len() {
+    if PARTITIONS_MAX <= partitioning.parts.len() {
         return Err(SqlError::new(
             sqlstate::PROGRAM_LIMIT_EXCEEDED,
             format!("a table can have at most {PARTITIONS_MAX} partitions"),
         ));
     }
+
+    // A range must not be empty, and a modulus must fit those of the other partitions.
     let listed: BTreeSet<_> = match bound {
         PartitionBound::List(values) => values.iter().collect(),
         PartitionBound::Range(low, high) if high <= low => {
@@ -254,11 +272,13 @@ async fn check_free(
             return Err(error.detail(detail).at(written.places[first_difference(low, high)]));
         }
         PartitionBound::Hash(modulus, _) => {
-            check_modulus(own, *modulus, context).map(|()| BTreeSet::new())?
+            check_modulus(partitioning, *modulus, context).map(|()| BTreeSet::new())?
         }
         _ => BTreeSet::new(),
     };
-    for other in &own.parts {
+
+    // The bound must not overlap that of another partition.
+    for other in &partitioning.parts {
         context.tick(1).await;
         let overlaps = match (bound, &other.bound) {
             (_, PartitionBound::List(values)) => {
@@ -266,6 +286,7 @@ async fn check_free(
                 values.iter().any(|value| listed.contains(value))
             }
             (PartitionBound::Range(a, b), PartitionBound::Range(c, d)) => a < d && c < b,
+            // The smaller modulus divides the larger one, so the remainders are compared under the smaller.
             (PartitionBound::Hash(a, one), PartitionBound::Hash(b, other)) => {
                 one % a.min(b) == other % a.min(b)
             }
@@ -277,7 +298,7 @@ async fn check_free(
             let other = context
                 .catalog()?
                 .table_by_oid(other.oid)
-                .map(|own| own.name.clone())
+                .map(|partition| partition.name.clone())
                 .unwrap_or_default();
             let problem = if *bound == PartitionBound::Default {
                 "conflicts with existing default"
@@ -323,14 +344,18 @@ fn end_text(end: &RangeEnd<Datum>) -> String {
 }
 
 /// Compares a modulus with the next smaller and the next larger one.
-fn check_modulus(own: &Partitioning, new: u32, context: &ExecContext) -> Result<(), SqlError> {
-    let at = own.parts.partition_point(|part| part.bound < PartitionBound::Hash(new, 0));
-    for part in own.parts.iter().skip(at.saturating_sub(1)).take(2) {
+fn check_modulus(
+    partitioning: &Partitioning,
+    new: u32,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let at = partitioning.parts.partition_point(|part| part.bound < PartitionBound::Hash(new, 0));
+    for part in partitioning.parts.iter().skip(at.saturating_sub(1)).take(2) {
         if let PartitionBound::Hash(old, _) = part.bound
             && !old.max(new).is_multiple_of(old.min(new))
         {
-            let (catalog, relation) =
-                (context.catalog()?, if old < new { "divisible by" } else { "a factor of" });
+            let catalog = context.catalog()?;
+            let relation = if old < new { "divisible by" } else { "a factor of" };
             let name = catalog.table_by_oid(part.oid).map_or("", |table| &table.name);
             let detail = format!(
                 "The new modulus {new} is not {relation} {old}, the modulus of existing partition \"{name}\"."

@@ -18,22 +18,22 @@ use std::rc::Rc;
 
 /// Fails unless the partitions can enforce the constraints of their table by themselves.
 pub(crate) fn check_table(table: &TableDescriptor) -> Result<(), SqlError> {
-    let Some(own) = table.routing() else { return Ok(()) };
+    let Some(partitioning) = table.routing() else { return Ok(()) };
+
+    // Rows can conflict only within one partition if each partition key is compared for equality.
     for index in table.indexes.iter().filter(|index| index.unique || index.constraint) {
         let equal = index.columns.iter().enumerate().filter(|(at, key)| {
             key.column < FIRST_EXPRESSION
                 && index.options.operators.get(*at).is_none_or(|operator| operator == "=")
         });
-        if let Some(lacking) = own
+        if let Some(lacking) = partitioning
             .key
             .columns
             .iter()
-            .find(|key| !equal.clone().any(|(_, own)| own.column == key.column))
+            .find(|key| !equal.clone().any(|(_, index_key)| index_key.column == key.column))
         {
-            let (kind, column) = (
-                if index.primary { "PRIMARY KEY" } else { "UNIQUE" },
-                own.key.key_name(table, lacking.column),
-            );
+            let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
+            let column = partitioning.key.key_name(table, lacking.column);
             let message =
                 "unique constraint on partitioned table must include all partitioning columns";
             let detail = format!(
@@ -55,16 +55,18 @@ pub(crate) fn check_table(table: &TableDescriptor) -> Result<(), SqlError> {
 /// Fails with 42804 unless two columns have the same values.
 pub(crate) fn check_type(
     table: &str,
-    own: &ColumnDescriptor,
+    column: &ColumnDescriptor,
     wanted: &ColumnDescriptor,
 ) -> Result<(), SqlError> {
-    if (&own.ty, own.rules) != (&wanted.ty, wanted.rules) {
+    if (&column.ty, column.rules) != (&wanted.ty, wanted.rules) {
         let message =
-            format!("child table \"{table}\" has different type for column \"{}\"", own.name);
+            format!("child table \"{table}\" has different type for column \"{}\"", column.name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
-    } else if own.tuning.collation != wanted.tuning.collation {
-        let message =
-            format!("child table \"{table}\" has different collation for column \"{}\"", own.name);
+    } else if column.tuning.collation != wanted.tuning.collation {
+        let message = format!(
+            "child table \"{table}\" has different collation for column \"{}\"",
+            column.name
+        );
         return Err(SqlError::new(sqlstate::COLLATION_MISMATCH, message));
     }
     Ok(())
@@ -85,6 +87,8 @@ pub(crate) fn check_partition(
         )
         .hint("Change the partitioned table."))
     };
+
+    // The partition must keep each column of its table, and its NOT NULL.
     for (at, wanted) in parent.columns.iter().enumerate() {
         let Some(at) = parent.ordinal_in(part, at) else {
             return inherited(sqlstate::INVALID_TABLE_DEFINITION, "column", &wanted.name);
@@ -94,15 +98,16 @@ pub(crate) fn check_partition(
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
     }
-    let own: BTreeMap<_, _> = objects(part).map(|(oid, _, name)| (oid, name)).collect();
+
+    // It must keep its copies of indexes, constraints and triggers. A copied check must also keep its name.
+    let part_objects: BTreeMap<_, _> = objects(part).map(|(oid, _, name)| (oid, name)).collect();
     for (oid, kind, name) in objects(parent) {
         let Some(copy) = part.parent.as_ref().and_then(|link| link.copies.get(&oid)) else {
             continue;
         };
-        if own
-            .get(copy)
-            .is_none_or(|own| *own != name && parent.checks.iter().any(|check| check.oid == oid))
-        {
+        if part_objects.get(copy).is_none_or(|copy_name| {
+            *copy_name != name && parent.checks.iter().any(|check| check.oid == oid)
+        }) {
             return inherited(
                 if kind == "constraint" {
                     sqlstate::INVALID_TABLE_DEFINITION
@@ -124,15 +129,17 @@ pub(crate) fn objects(
     table
         .indexes
         .iter()
-        .map(|own| (own.oid, if own.constraint { "constraint" } else { "index" }, &own.name))
-        .chain(table.checks.iter().map(|own| (own.oid, "constraint", &own.name)))
-        .chain(table.foreign_keys.iter().map(|own| (own.oid, "constraint", &own.name)))
+        .map(|index| {
+            (index.oid, if index.constraint { "constraint" } else { "index" }, &index.name)
+        })
+        .chain(table.checks.iter().map(|check| (check.oid, "constraint", &check.name)))
+        .chain(table.foreign_keys.iter().map(|key| (key.oid, "constraint", &key.name)))
         .chain(
             table
                 .triggers
                 .iter()
-                .filter(|own| own.kind.has(TriggerKind::ROW))
-                .map(|own| (own.oid, "trigger", &own.name)),
+                .filter(|trigger| trigger.kind.has(TriggerKind::ROW))
+                .map(|trigger| (trigger.oid, "trigger", &trigger.name)),
         )
 }
 
@@ -145,10 +152,16 @@ pub(crate) fn check_attachable(
     parent: &Rc<TableDescriptor>,
     facts: &PlanFacts,
 ) -> Result<(), SqlError> {
-    let (catalog, name) = (&facts.catalog, &table.name);
+    let catalog = &facts.catalog;
+    let name = &table.name;
     let fails = |state, message: String| Err(SqlError::new(state, message));
-    let levels =
-        catalog.partition_tree(table).map(|own| catalog.ancestors(own).count()).max().unwrap_or(0);
+    let levels = catalog
+        .partition_tree(table)
+        .map(|partition| catalog.ancestors(partition).count())
+        .max()
+        .unwrap_or(0);
+
+    // The table must be a plain one outside any inheritance. The link must not be circular or too deep.
     if table.parent.is_some() {
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is already a partition"));
     } else if table.of_type.is_some() {
@@ -158,7 +171,7 @@ pub(crate) fn check_attachable(
         );
     } else if table.materialized.is_some() {
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table"));
-    } else if catalog.ancestors(parent).any(|own| own.oid == table.oid) {
+    } else if catalog.ancestors(parent).any(|ancestor| ancestor.oid == table.oid) {
         return Err(circular(table, parent));
     } else if !table.inheritance.parents.is_empty() || catalog.heirs(table.oid).next().is_some() {
         let role = if table.inheritance.parents.is_empty() { "parent" } else { "child" };
@@ -173,10 +186,13 @@ pub(crate) fn check_attachable(
         );
     }
     check_persistence("attach", table, parent)?;
-    if let Some(own) = table.columns.iter().find(|own| parent.ordinal(&own.name).is_none()) {
+
+    // Unlike an inheritance child, a partition can have no further columns.
+    if let Some(column) = table.columns.iter().find(|column| parent.ordinal(&column.name).is_none())
+    {
         let message = format!(
             "table \"{name}\" contains column \"{}\" not found in parent \"{}\"",
-            own.name, parent.name
+            column.name, parent.name
         );
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
             .detail("The new partition may contain only the columns present in parent."));
@@ -190,13 +206,13 @@ pub(crate) fn check_persistence(
     part: &TableDescriptor,
     parent: &TableDescriptor,
 ) -> Result<(), SqlError> {
-    let [own, wanted] = [part, parent]
+    let [persistence, wanted] = [part, parent]
         .map(|table| if is_temporary(&table.schema) { "temporary" } else { "permanent" });
-    if part.schema == parent.schema || [own, wanted] == ["permanent"; 2] {
+    if part.schema == parent.schema || [persistence, wanted] == ["permanent"; 2] {
         return Ok(());
     }
     let message = format!(
-        "cannot {verb} a {own} relation as partition of {wanted} relation \"{}\"",
+        "cannot {verb} a {persistence} relation as partition of {wanted} relation \"{}\"",
         parent.name
     );
     Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
@@ -214,29 +230,34 @@ pub(crate) fn check_child(
     facts: &PlanFacts,
 ) -> Result<(), SqlError> {
     let differs = |message: String| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+
+    // Each column needs the type, the NOT NULL and the generation expression that it has in the parent.
     for wanted in &parent.columns {
         let name = &wanted.name;
         let Some(at) = table.ordinal(name) else {
             return differs(format!("child table is missing column \"{name}\""));
         };
-        let (own, mut expr) = (&table.columns[at], wanted.default.clone());
-        check_type(&table.name, own, wanted)?;
+        let column = &table.columns[at];
+        let mut expr = wanted.default.clone();
+        check_type(&table.name, column, wanted)?;
         expr.iter_mut().for_each(|text| text.move_columns(|id| parent.id_in(table, id)));
         let bound = |text| bind_stored(text, StoredKind::Computed(table, at), facts).ok();
-        let problem = match (wanted.is_computed(), own.is_computed()) {
-            _ if own.nullable && !wanted.nullable => "must be marked NOT NULL",
+        let problem = match (wanted.is_computed(), column.is_computed()) {
+            _ if column.nullable && !wanted.nullable => "must be marked NOT NULL",
             (true, false) => "must be a generated column",
             (false, true) if parent.partitioning.is_some() => "must not be a generated column",
-            (true, true) if own.default.as_ref().map(bound) != expr.as_ref().map(bound) => {
+            (true, true) if column.default.as_ref().map(bound) != expr.as_ref().map(bound) => {
                 "has a conflicting generation expression"
             }
             _ => continue,
         };
         return differs(format!("column \"{name}\" in child table {problem}"));
     }
-    for wanted in parent.checks.iter().filter(|own| !own.no_inherit) {
+
+    // Each inheritable check must exist with the same name and expression.
+    for wanted in parent.checks.iter().filter(|check| !check.no_inherit) {
         let name = &wanted.name;
-        let Some(own) = table.checks.iter().find(|own| own.name == *name) else {
+        let Some(check) = table.checks.iter().find(|check| check.name == *name) else {
             return differs(format!("child table is missing constraint \"{name}\""));
         };
         if same_check(table, &parent.check_in(table, wanted), facts).is_none() {
@@ -245,25 +266,25 @@ pub(crate) fn check_child(
                 table.name
             ));
         }
-        check_mergeable(own, wanted, &format!("child table \"{}\"", table.name))?;
+        check_mergeable(check, wanted, &format!("child table \"{}\"", table.name))?;
     }
     Ok(())
 }
 
 /// Fails with 42P17 unless a CHECK constraint can stand for another one with the same condition.
 pub(crate) fn check_mergeable(
-    own: &CheckDescriptor,
+    check: &CheckDescriptor,
     wanted: &CheckDescriptor,
     place: &str,
 ) -> Result<(), SqlError> {
     let kinds = [
-        (own.no_inherit, "non-inherited"),
+        (check.no_inherit, "non-inherited"),
         (wanted.no_inherit, "inherited"),
-        (wanted.valid && !own.valid, "NOT VALID"),
+        (wanted.valid && !check.valid, "NOT VALID"),
     ];
     let Some((_, kind)) = kinds.into_iter().find(|kind| kind.0) else { return Ok(()) };
     let message =
-        format!("constraint \"{}\" conflicts with {kind} constraint on {place}", own.name);
+        format!("constraint \"{}\" conflicts with {kind} constraint on {place}", check.name);
     Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message))
 }
 
@@ -273,7 +294,7 @@ pub(crate) fn same_check(
     wanted: &CheckDescriptor,
     facts: &PlanFacts,
 ) -> Option<usize> {
-    let at = part.checks.iter().position(|own| own.name == wanted.name)?;
+    let at = part.checks.iter().position(|check| check.name == wanted.name)?;
     let bound = |check: &CheckDescriptor| {
         Some(bind_stored(&check.expr, StoredKind::Check(part), facts).ok()?.0.normalized())
     };
@@ -287,12 +308,17 @@ pub(crate) fn index_in(
     from: &TableDescriptor,
     index: &IndexDescriptor,
 ) -> IndexDescriptor {
-    let (mut copy, id) = (index.clone(), |id| from.id_in(table, id));
+    let mut copy = index.clone();
+    let id = |id| from.id_in(table, id);
     for key in &mut copy.columns {
         key.column = from.ordinal_in(table, key.column.into()).map_or(key.column, |at| at as u16);
     }
     let options = &mut copy.options;
-    options.include.iter_mut().chain(&mut options.uses).for_each(|own| *own = id(*own));
+    options
+        .include
+        .iter_mut()
+        .chain(&mut options.uses)
+        .for_each(|column_id| *column_id = id(*column_id));
     options.stored_mut().for_each(|text| text.move_columns(id));
     options.build = None;
     copy
@@ -303,9 +329,11 @@ pub(crate) fn is_same_index(
     both: [(&Rc<TableDescriptor>, &IndexDescriptor); 2],
     facts: &PlanFacts,
 ) -> bool {
-    let (table, converted) = (both[0].0, index_in(both[0].0, both[1].0, both[1].1));
-    let [own, wanted] = [both[0].1, &converted].map(|index| {
-        let (bound, options) = (bind_index(table, index, facts).ok()?, &index.options);
+    let table = both[0].0;
+    let converted = index_in(both[0].0, both[1].0, both[1].1);
+    let [existing, wanted] = [both[0].1, &converted].map(|index| {
+        let bound = bind_index(table, index, facts).ok()?;
+        let options = &index.options;
         let exprs = Vec::from_iter(
             bound
                 .expressions
@@ -326,11 +354,11 @@ pub(crate) fn is_same_index(
             &options.operators,
             &options.tuning.collations,
             options.deferred,
-            Vec::from_iter(index.classes(table).map(|own| own.family)),
+            Vec::from_iter(index.classes(table).map(|class| class.family)),
         ))
     });
-    own.is_some()
-        && own == wanted
+    existing.is_some()
+        && existing == wanted
         && both[1].1.constraint <= both[0].1.constraint
         && both[1].1.is_declared_key() <= both[0].1.is_declared_key()
 }

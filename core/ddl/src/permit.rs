@@ -41,7 +41,7 @@ impl Permit<'_> {
     fn statement(&self, statement: &Statement) -> Permitted {
         match statement {
             Statement::CreateTable(create) if create.partition_of.is_some() => {
-                create.partition_of.iter().try_for_each(|own| self.ownership(&own.table))
+                create.partition_of.iter().try_for_each(|parent| self.ownership(&parent.table))
             }
             Statement::CreateTable(create) => create.likes.iter().try_for_each(|like| {
                 self.need(
@@ -76,6 +76,7 @@ impl Permit<'_> {
                 self.own_object(alter.kind, &alter.name)?;
                 self.change(&alter.change, self.find(alter.kind, &alter.name))
             }
+            // The owner of a schema may also drop the objects in it.
             Statement::Drop(Drop { kind, names, .. }) => names.iter().try_for_each(|name| {
                 if self.owns_schema_of(self.find(*kind, name)) {
                     Ok(())
@@ -92,8 +93,9 @@ impl Permit<'_> {
                     self.need(self.find(ObjectKind::Table, &table.name), Operation::Whole(rights))
                 })
             }
+            // These statements check each of their objects when they run.
             Statement::Comment(_) | Statement::Vacuum(_) | Statement::Analyze(_) => Ok(()),
-            Statement::Object(own) => self.object(own),
+            Statement::Object(object_statement) => self.object(object_statement),
             _ => self.creation(statement),
         }
     }
@@ -119,7 +121,7 @@ impl Permit<'_> {
                 if self
                     .catalog
                     .extensions(self.context.facts.database.oid)
-                    .any(|own| own.name == create.name.text)
+                    .any(|extension| extension.name == create.name.text)
                 {
                     return Ok(());
                 }
@@ -150,8 +152,10 @@ impl Permit<'_> {
                 self.need(routine(name), Operation::Own)?;
                 self.change(change, routine(name))
             }
-            ObjectStatement::Linguistic(own) if statement.tag().starts_with("ALTER") => {
-                self.need(routine(&own.object), Operation::Own)
+            ObjectStatement::Linguistic(linguistic_statement)
+                if statement.tag().starts_with("ALTER") =>
+            {
+                self.need(routine(&linguistic_statement.object), Operation::Own)
             }
             ObjectStatement::Linguistic(_) => Ok(()),
             ObjectStatement::ChangeRoutine(name, _) | ObjectStatement::ChangeOperator(name, _) => {
@@ -178,8 +182,8 @@ impl Permit<'_> {
             ObjectStatement::SetDefault { .. } => {
                 self.attribute(|_| false, "alter settings globally")
             }
-            ObjectStatement::Publication(own) => {
-                super::publication::authorize(own, self.catalog, self.context)
+            ObjectStatement::Publication(publication_statement) => {
+                super::publication::authorize(publication_statement, self.catalog, self.context)
             }
             ObjectStatement::Subscription(_) => self.attribute(|_| false, "manage subscriptions"),
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
@@ -210,8 +214,10 @@ impl Permit<'_> {
         let mut found = pg_catalog::scope(self.context, self.catalog)
             .routines(&create.function)
             .into_iter()
-            .filter(|own| own.signature().next().is_none());
-        found.try_for_each(|own| self.need(Some(own.oid), Operation::Whole(privilege::EXECUTE)))
+            .filter(|routine| routine.signature().next().is_none());
+        found.try_for_each(|routine| {
+            self.need(Some(routine.oid), Operation::Whole(privilege::EXECUTE))
+        })
     }
 
     fn security(&self, statement: &SecurityStatement) -> Permitted {
@@ -269,7 +275,8 @@ impl Permit<'_> {
         {
             self.superuser(refusals[at])?;
         }
-        let is_replication = self.find_role(&role.name).is_some_and(|own| own.options.replication);
+        let is_replication =
+            self.find_role(&role.name).is_some_and(|principal| principal.options.replication);
         if role.alter && role.renamed.is_none() && is_replication {
             self.superuser(refusals[1])?;
         }
@@ -291,8 +298,8 @@ impl Permit<'_> {
             .and_then(|name| self.find_role(name));
         let may_grant = |role| {
             self.authority().administers(role)
-                && grantor.as_ref().is_none_or(|own| {
-                    Authority { role: own.oid, ..self.authority() }.administers(role)
+                && grantor.as_ref().is_none_or(|grantor| {
+                    Authority { role: grantor.oid, ..self.authority() }.administers(role)
                 })
         };
         for name in &change.roles {
@@ -344,7 +351,7 @@ impl Permit<'_> {
                 .into_iter()
                 .any(is_superuser)
         });
-        self.attribute(|own| own.create_role && !is_mighty, what)
+        self.attribute(|principal| principal.create_role && !is_mighty, what)
     }
 
     fn member(&self, name: &Name) -> Permitted {

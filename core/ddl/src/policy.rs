@@ -23,7 +23,7 @@ async fn condition(
     // The condition gets only the columns of a row.
     let mut named =
         source.expr.column_references().into_iter().filter_map(|names| names.last().cloned());
-    if let Some(name) = named.find(|own| ["tableoid", "ctid", "xmin"].contains(&&*own.text)) {
+    if let Some(name) = named.find(|name| ["tableoid", "ctid", "xmin"].contains(&&*name.text)) {
         return Err(SqlError::unsupported(format!("system column \"{name}\" in a policy")));
     }
     drop(named);
@@ -70,6 +70,7 @@ pub(crate) async fn change(
     // The lock waits for transactions that have used the table with its old policies.
     lock::table(context, table.oid).await?;
     for change in changes {
+        // Resolve the roles and conditions of a new or altered policy first, because the edit cannot wait.
         let given = match change {
             PolicyChange::Define(name, policy) => {
                 let [using, check] = &policy.conditions;
@@ -90,11 +91,12 @@ pub(crate) async fn change(
             let mut take = |name: &Name| {
                 protection
                     .policies
-                    .extract_if(.., |own| own.name == name.text)
+                    .extract_if(.., |policy| policy.name == name.text)
                     .next()
                     .ok_or_else(|| missing(name, &table))
             };
             let mut old = None;
+            // ALTER POLICY takes the old policy out of the list, and `add` combines it with the given clauses.
             match change {
                 PolicyChange::Enable(is_on) => protection.row_security = *is_on,
                 PolicyChange::Force(is_on) => protection.is_forced = *is_on,
@@ -121,8 +123,9 @@ pub(crate) fn find(
 ) -> Result<u32, SqlError> {
     let table = names::table(context, catalog, table)?;
     let protection = catalog.present().security.protections.get(&(table.database, table.oid, None));
-    let found = protection.and_then(|all| all.policies.iter().find(|own| own.name == name.text));
-    found.map(|own| own.oid).ok_or_else(|| missing(name, &table))
+    let found =
+        protection.and_then(|all| all.policies.iter().find(|policy| policy.name == name.text));
+    found.map(|policy| policy.oid).ok_or_else(|| missing(name, &table))
 }
 
 fn missing(name: &Name, table: &TableDescriptor) -> SqlError {
@@ -156,7 +159,7 @@ fn add(
         let message = "WITH CHECK cannot be applied to SELECT or DELETE";
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
     }
-    if policies.iter().any(|own| own.name == new.name) {
+    if policies.iter().any(|policy| policy.name == new.name) {
         let message = format!("policy \"{}\" for table \"{table}\" already exists", new.name);
         return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
     }
@@ -170,13 +173,14 @@ pub(crate) async fn remove_unused(
     before: &Catalog,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // Only these statements can drop an object or a column.
     let cascade = match statement {
         Statement::Drop(dropped) => dropped.cascade,
         Statement::AlterTable(alter) => alter
             .actions
             .iter()
             .any(|action| matches!(action, AlterTableAction::DropColumn { cascade: true, .. })),
-        Statement::Object(own) => match &**own {
+        Statement::Object(object_statement) => match &**object_statement {
             ObjectStatement::AlterComposite(..) => true,
             ObjectStatement::DropRoutines(_, DropOptions { cascade, .. })
             | ObjectStatement::Security(SecurityStatement::DropOwned(_, cascade)) => *cascade,
@@ -187,6 +191,7 @@ pub(crate) async fn remove_unused(
     let now = context.open.catalog().await?;
     for old in now.security.protections.values() {
         let (database, oid, defaults) = old.of;
+        // An object or a column is lost if it existed before the statement, and does not now.
         let exists =
             |catalog: &Catalog, used: &ViewUse| match (catalog.table_by_oid(used.oid), used.column)
             {
@@ -199,12 +204,13 @@ pub(crate) async fn remove_unused(
         let is_dropped = |column: &i16| {
             *column != 0 && is_lost(&ViewUse { oid, column: Some(*column as u16 - 1) })
         };
+        // Clear the whole entry of a dropped object. Otherwise, remove only broken policies and dropped columns.
         if [database, defaults.map_or(oid, |(schema, _)| schema)]
             .iter()
             .any(|oid| *oid != 0 && now.secured(database, *oid).is_none())
         {
-            grant::edit(old.of, context, |own| {
-                *own = Protection { of: own.of, ..Protection::default() };
+            grant::edit(old.of, context, |protection| {
+                *protection = Protection { of: protection.of, ..Protection::default() };
                 Ok(())
             })
             .await?;
@@ -221,9 +227,9 @@ pub(crate) async fn remove_unused(
                 let message = format!("drop cascades to policy {} on {table}", policy.name);
                 super::alter_table::notice(context, message);
             }
-            grant::edit(old.of, context, |own| {
-                own.policies.retain(|policy| !is_broken(policy));
-                own.lists.retain(|column, _| !is_dropped(column));
+            grant::edit(old.of, context, |protection| {
+                protection.policies.retain(|policy| !is_broken(policy));
+                protection.lists.retain(|column, _| !is_dropped(column));
                 Ok(())
             })
             .await?;
@@ -235,11 +241,11 @@ pub(crate) async fn remove_unused(
 /// Turns row-level security on or off, as an action of ALTER TABLE.
 pub(crate) async fn switch(
     table: &TableDescriptor,
-    own: &PolicyChange,
+    policy_change: &PolicyChange,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let parts = [&table.schema, &table.name]
-        .map(|own| shardforge_parser::ast::Name::new(own, true, 0))
+        .map(|text| shardforge_parser::ast::Name::new(text, true, 0))
         .into();
-    Box::pin(change(&ObjectName { parts }, std::slice::from_ref(own), context)).await
+    Box::pin(change(&ObjectName { parts }, std::slice::from_ref(policy_change), context)).await
 }

@@ -38,14 +38,21 @@ struct Definition {
 impl Definition {
     fn find(name: &str, catalog: &Catalog, context: &ExecContext) -> Option<Self> {
         let database = &context.facts.database;
-        let own = catalog.publications(&database.name).iter().find(|own| own.name == name)?.clone();
+        let publication = catalog
+            .publications(&database.name)
+            .iter()
+            .find(|publication| publication.name == name)?
+            .clone();
         let entry = |table: &Rc<TableDescriptor>| {
             Some((
                 table.oid,
-                table.published.iter().find(|entry| entry.publication == own.oid)?.clone(),
+                table.published.iter().find(|entry| entry.publication == publication.oid)?.clone(),
             ))
         };
-        Some(Self { entries: catalog.tables(database.oid).filter_map(entry).collect(), publication: own })
+        Some(Self {
+            entries: catalog.tables(database.oid).filter_map(entry).collect(),
+            publication,
+        })
     }
 }
 
@@ -59,8 +66,11 @@ pub(crate) fn authorize(
     catalog: &Catalog,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (authority, database, action) =
-        (context.authority(catalog), &context.facts.database, &statement.action);
+    let authority = context.authority(catalog);
+    let database = &context.facts.database;
+    let action = &statement.action;
+
+    // To create, rename or transfer a publication, the role needs CREATE on the database.
     if matches!(
         action,
         PublicationAction::Create(_) | PublicationAction::Rename(_) | PublicationAction::Owner(_)
@@ -69,22 +79,28 @@ pub(crate) fn authorize(
     }
     let mut is_broad = *action == PublicationAction::Create(true)
         || !statement.schemas.is_empty() && *action != PublicationAction::Remove;
-    for own in catalog
+
+    // Only its owner may change an existing publication.
+    for publication in catalog
         .present()
         .publications(&database.name)
         .iter()
-        .filter(|own| statement.names.iter().any(|name| name.text == own.name))
+        .filter(|publication| statement.names.iter().any(|name| name.text == publication.name))
     {
         if !matches!(action, PublicationAction::Create(_))
-            && !authority.reaches(own.owner, Reach::Privileges)
+            && !authority.reaches(publication.owner, Reach::Privileges)
         {
-            return Err(context.denied(format!("must be owner of publication {}", own.name)));
+            return Err(
+                context.denied(format!("must be owner of publication {}", publication.name))
+            );
         }
         if let PublicationAction::Owner(to) = action {
             permit::authorize_owner(context, catalog, to)?;
-            is_broad |= own.has_all_tables || !own.schemas.is_empty();
+            is_broad |= publication.has_all_tables || !publication.schemas.is_empty();
         }
     }
+
+    // Only a superuser may publish a whole database or schema, or transfer such a publication.
     if is_broad && !authority.is_superuser() {
         return Err(
             context.denied("must be superuser to publish all tables of a database or schema")
@@ -102,8 +118,9 @@ pub(crate) async fn run(
         let old = Definition::find(&name.text, &*context.open.catalog().await?, context);
         let mut new = match (&statement.action, &old) {
             (&PublicationAction::Create(has_all_tables), _) => {
-                let (oid, owner) = (context.new_number().await?, context.facts.user.oid);
-                let own = Publication {
+                let oid = context.new_number().await?;
+                let owner = context.facts.user.oid;
+                let publication = Publication {
                     oid,
                     name: name.text.clone(),
                     owner,
@@ -111,7 +128,7 @@ pub(crate) async fn run(
                     actions: [true; 4],
                     ..Publication::default()
                 };
-                Definition { publication: own, ..Definition::default() }
+                Definition { publication, ..Definition::default() }
             }
             (action, None) => {
                 names::skip_or_fail(
@@ -145,17 +162,18 @@ pub(crate) async fn reassign(
     to: Option<u32>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    for own in context
+    for publication in context
         .open
         .catalog()
         .await?
         .publications(&context.facts.database.name)
         .iter()
-        .filter(|own| from.contains(&own.owner))
+        .filter(|publication| from.contains(&publication.owner))
     {
         lock_database(context).await?;
-        if let Some(old) = Definition::find(&own.name, &*context.open.catalog().await?, context)
-            .filter(|old| from.contains(&old.publication.owner))
+        if let Some(old) =
+            Definition::find(&publication.name, &*context.open.catalog().await?, context)
+                .filter(|old| from.contains(&old.publication.owner))
         {
             let new = to.map(|owner| Definition {
                 publication: Publication { owner, ..old.publication.clone() },
@@ -189,6 +207,8 @@ async fn apply(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     set_options(&mut new.publication, &statement.options)?;
+
+    // Apply the action to the publication itself. SET empties its lists, which are filled again below.
     match &statement.action {
         PublicationAction::Rename(to) => new.publication.name.clone_from(&to.text),
         PublicationAction::Owner(to) => {
@@ -204,7 +224,10 @@ async fn apply(
         PublicationAction::Set => (new.entries, new.publication.schemas) = Default::default(),
         _ => {} // keeps the objects
     }
-    let (before, removes) = (new.clone(), statement.action == PublicationAction::Remove);
+
+    // An added object must not be a member yet, and a removed one must be a member.
+    let before = new.clone();
+    let removes = statement.action == PublicationAction::Remove;
     let check = |is_member: bool, kind: &str, name: &str| match (is_member, removes) {
         (true, false) => Err(SqlError::new(
             sqlstate::DUPLICATE_OBJECT,
@@ -221,8 +244,8 @@ async fn apply(
     };
     for name in &statement.schemas {
         let (oid, name) = schema(name.as_ref(), context).await?;
-        check(before.publication.schemas.iter().any(|own| own.0 == oid), "schema", &name)?;
-        new.publication.schemas.retain(|own| own.0 != oid);
+        check(before.publication.schemas.iter().any(|listed| listed.0 == oid), "schema", &name)?;
+        new.publication.schemas.retain(|listed| listed.0 != oid);
         if !removes {
             new.publication.schemas.push((oid, context.new_number().await?));
         }
@@ -236,9 +259,12 @@ async fn apply(
             ));
         }
         for table in listed_tables(listed, removes, context).await? {
+            // A table can be listed twice only without a filter and a list of columns.
             let earlier = new.entries.remove(&table.oid);
-            let conflicts = earlier.is_some_and(|own| {
-                is_restricted || own.condition.is_some() || !own.columns.is_empty()
+            let conflicts = earlier.is_some_and(|earlier_entry| {
+                is_restricted
+                    || earlier_entry.condition.is_some()
+                    || !earlier_entry.columns.is_empty()
             });
             check(conflicts || before.entries.contains_key(&table.oid), "relation", &table.name)?;
             if !removes {
@@ -250,19 +276,23 @@ async fn apply(
     Ok(())
 }
 
-fn set_options(own: &mut Publication, options: &[StorageOption]) -> Result<(), SqlError> {
+fn set_options(publication: &mut Publication, options: &[StorageOption]) -> Result<(), SqlError> {
     let syntax = |message: String| SqlError::new(sqlstate::SYNTAX_ERROR, message);
     for (at, StorageOption { name, value }) in options.iter().enumerate() {
         match (name.text.as_str(), value.as_deref()) {
-            (name, _) if options[..at].iter().any(|own| own.name.text == name) => {
+            (name, _)
+                if options[..at].iter().any(|earlier_option| earlier_option.name.text == name) =>
+            {
                 return Err(syntax("conflicting or redundant options".to_owned()));
             }
-            (name @ "publish_via_partition_root", value) => own.is_via_root = flag(name, value)?,
+            (name @ "publish_via_partition_root", value) => {
+                publication.is_via_root = flag(name, value)?
+            }
             ("publish", Some(words)) => {
-                own.actions = [false; 4];
+                publication.actions = [false; 4];
                 for word in if words.trim().is_empty() { Vec::new() } else { parse_names(words)? } {
-                    let at = PUBLISHED_ACTIONS.iter().position(|own| *own == word);
-                    own.actions[at.ok_or_else(|| {
+                    let at = PUBLISHED_ACTIONS.iter().position(|action| *action == word);
+                    publication.actions[at.ok_or_else(|| {
                         syntax(format!(
                             "unrecognized value for publication option \"publish\": \"{word}\""
                         ))
@@ -278,7 +308,8 @@ fn set_options(own: &mut Publication, options: &[StorageOption]) -> Result<(), S
 }
 
 async fn schema(name: Option<&Name>, context: &ExecContext) -> Result<(u32, String), SqlError> {
-    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
+    let catalog = context.open.catalog().await?;
+    let database = context.facts.database.oid;
     let name = match name {
         Some(name) => name.text.clone(),
         None => names::schema_for_new(context, &catalog, &names::single(""))?,
@@ -311,13 +342,13 @@ async fn listed_tables(
         } else {
             catalog.descendants(table, &[])
         };
-        for own in all.iter().filter(|_| !removes) {
-            context.authorize(catalog, Operation::Own, own.oid)?;
-            own.is_publishable().then_some(()).ok_or_else(|| refusal(&own.name))?;
+        for member in all.iter().filter(|_| !removes) {
+            context.authorize(catalog, Operation::Own, member.oid)?;
+            member.is_publishable().then_some(()).ok_or_else(|| refusal(&member.name))?;
         }
         Ok(all.into_iter().cloned().collect())
     };
-    Ok(lock::bind_all(context, None, &find).await?.into_iter().map(|own| own.value).collect())
+    Ok(lock::bind_all(context, None, &find).await?.into_iter().map(|locked| locked.value).collect())
 }
 
 async fn entry(
@@ -333,11 +364,11 @@ async fn entry(
                 sqlstate::UNDEFINED_COLUMN,
                 format!("column \"{name}\" of relation \"{}\" does not exist", table.name),
             ),
-            Some(own) if own.is_computed() => (
+            Some(column) if column.is_computed() => (
                 sqlstate::INVALID_COLUMN_REFERENCE,
                 format!("cannot use generated column \"{name}\" in publication column list"),
             ),
-            Some(own) if columns.insert(own.id) => continue,
+            Some(column) if columns.insert(column.id) => continue,
             Some(_) => (
                 sqlstate::DUPLICATE_OBJECT,
                 format!("duplicate column \"{name}\" in publication column list"),
@@ -346,7 +377,7 @@ async fn entry(
         return Err(SqlError::new(state, message));
     }
     let filter = listed.filter.as_ref().map(|source| filter(source, table, context)).transpose()?;
-    let condition = filter.map(|own| (own.text, own.resolved));
+    let condition = filter.map(|stored| (stored.text, stored.resolved));
     Ok(PublicationEntry {
         oid: context.new_number().await?,
         publication,
@@ -363,7 +394,7 @@ fn filter(
     let (stored, (bound, _)) =
         super::definition::resolve(source, StoredKind::Check(table), context)?;
     let is_plain = |id: &Option<u16>| {
-        id.and_then(|id| table.column_by_id(id)).is_some_and(|own| own.user_type().is_none())
+        id.and_then(|id| table.column_by_id(id)).is_some_and(|column| column.user_type().is_none())
     };
     if bound.is_indexable()
         && stored.uses().next().is_none()
@@ -377,21 +408,23 @@ fn filter(
 
 /// Fails for a column list or a row filter that would not apply.
 fn check_entries(
-    Definition { publication: own, entries }: &Definition,
+    Definition { publication: publication, entries }: &Definition,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
     for (table, entry) in
         entries.iter().filter_map(|(oid, entry)| Some((catalog.table_by_oid(*oid)?, entry)))
     {
         let has_list = !entry.columns.is_empty();
-        let detail =
-            if table.has_parts() && !own.is_via_root && (has_list || entry.condition.is_some()) {
-                "A partitioned table needs publish_via_partition_root for this."
-            } else if has_list && !own.schemas.is_empty() {
-                "The publication has TABLES IN SCHEMA."
-            } else {
-                continue;
-            };
+        let detail = if table.has_parts()
+            && !publication.is_via_root
+            && (has_list || entry.condition.is_some())
+        {
+            "A partitioned table needs publish_via_partition_root for this."
+        } else if has_list && !publication.schemas.is_empty() {
+            "The publication has TABLES IN SCHEMA."
+        } else {
+            continue;
+        };
         let what = if has_list { "column list" } else { "publication WHERE clause" };
         return Err(
             invalid(format!("cannot use {what} for relation \"{}\"", table.name)).detail(detail)
@@ -406,14 +439,17 @@ async fn store(
     new: Option<&Definition>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (locked, open) = (lock_database(context).await?, &context.open);
+    let locked = lock_database(context).await?;
+    let open = &context.open;
+
+    // Replace the publication in the descriptor of its database.
     let mut database = (*locked.value).clone();
-    database.publications.retain(|own| own.oid != old.publication.oid);
-    if let Some(Definition { publication: own, .. }) = new {
-        if database.publications.iter().any(|other| other.name == own.name) {
+    database.publications.retain(|publication| publication.oid != old.publication.oid);
+    if let Some(Definition { publication: publication, .. }) = new {
+        if database.publications.iter().any(|other| other.name == publication.name) {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,
-                format!("publication \"{}\" already exists", own.name),
+                format!("publication \"{}\" already exists", publication.name),
             ));
         } else if limit::PUBLICATIONS_MAX <= database.publications.len() {
             return Err(SqlError::new(
@@ -421,36 +457,44 @@ async fn store(
                 "the database has too many publications",
             ));
         }
-        database.publications.push(own.clone());
+        database.publications.push(publication.clone());
     }
+
+    // Find the tables whose entry changes. If the database records changes, also find those whose
+    // recording is affected.
     let entry = |oid: u32| new.and_then(|new| new.entries.get(&oid));
     let is_same = new.is_some_and(|new| {
         Publication { owner: old.publication.owner, ..new.publication.clone() } == old.publication
     });
     let find = |catalog: &Catalog| {
-        let is_listed_anew = |own: &TableDescriptor| entry(own.oid) != old.entries.get(&own.oid);
-        let is_contained = |own| {
+        let is_listed_anew =
+            |table: &TableDescriptor| entry(table.oid) != old.entries.get(&table.oid);
+        let is_contained = |table| {
             new.into_iter()
                 .chain([old])
-                .any(|either| catalog.publishing(&either.publication, own).is_some())
+                .any(|either| catalog.publishing(&either.publication, table).is_some())
         };
         let changes =
-            |own| catalog.ancestors(own).any(is_listed_anew) || !is_same && is_contained(own);
+            |table| catalog.ancestors(table).any(is_listed_anew) || !is_same && is_contained(table);
         Ok(catalog
             .tables(database.oid)
-            .filter(|&own| is_listed_anew(own) || database.records_changes && changes(own))
+            .filter(|&table| is_listed_anew(table) || database.records_changes && changes(table))
             .cloned()
             .collect())
     };
+
+    // Writers must not continue with the old descriptors while changes are recorded.
     let tables =
         lock::bind_all(context, database.records_changes.then_some(TableUse::Write), &find).await?;
     if database.records_changes {
         lock::fence_all(context, tables.iter().collect()).await?;
     }
+
+    // Give each of these tables a new version with its new entry.
     for locked in &tables {
         let mut table =
             TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
-        table.published.retain(|own| own.publication != old.publication.oid);
+        table.published.retain(|listing| listing.publication != old.publication.oid);
         table.published.extend(entry(table.oid).cloned());
         if !open.is_new(table.id) {
             // After a later fence, a rollback must publish this descriptor.
@@ -472,14 +516,15 @@ pub(crate) fn check_change(old: &TableDescriptor, new: &TableDescriptor) -> Resu
             .chain(entry.columns.iter().copied())
             .filter_map(|id| old.column_by_id(id));
         let (state, what) = match used
-            .find(|own| new.column_by_id(own.id).is_none_or(|now| now.ty != own.ty))
+            .find(|column| new.column_by_id(column.id).is_none_or(|now| now.ty != column.ty))
         {
-            Some(own) if new.column_by_id(own.id).is_none() => {
-                (sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, format!("drop column {} of", own.name))
+            Some(column) if new.column_by_id(column.id).is_none() => {
+                (sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, format!("drop column {} of", column.name))
             }
-            Some(own) => {
-                (sqlstate::FEATURE_NOT_SUPPORTED, format!("alter type of column {} of", own.name))
-            }
+            Some(column) => (
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                format!("alter type of column {} of", column.name),
+            ),
             None if new.tuning.is_unlogged => {
                 (sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "stop logging".to_owned())
             }

@@ -28,6 +28,8 @@ pub(crate) async fn create(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let range = reserve(name, context).await?;
+
+    // Resolve the subtype, the collation and the difference function.
     let facts = PlanFacts::of(context).await?;
     let (bound, domain) = subtype(given, &facts)?;
     let collation = given
@@ -47,6 +49,8 @@ pub(crate) async fn create(
         .get("subtype_diff")
         .map_or(Ok(0), |name| difference(name, &bound, domain, &facts, context))?;
     names::hold_type(context, domain.or(bound.user_oid())).await?;
+
+    // Reserve the given or generated name of the multirange type.
     let chosen = given.names.get("multirange_type_name");
     let other = chosen.cloned().unwrap_or_else(|| multirange_name(&range));
     let multirange = reserve(&other, context).await.map_err(|error| match (error.state, chosen) {
@@ -57,8 +61,11 @@ pub(crate) async fn create(
         }
         _ => error,
     })?;
-    let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
-    for (is_multirange, own, partner) in
+
+    // Store both types. Each has the OID of the other.
+    let database = context.facts.database.oid;
+    let owner = context.facts.user.oid;
+    for (is_multirange, definition, partner) in
         [(false, &range, multirange.oid), (true, &multirange, range.oid)]
     {
         let shape = TypeShape::Range(RangeDefinition {
@@ -74,7 +81,7 @@ pub(crate) async fn create(
             &TypeDescriptor {
                 database,
                 owner,
-                definition: own.clone(),
+                definition: definition.clone(),
                 shape,
                 field_rules: Vec::new(),
                 gaps: Default::default(),
@@ -92,10 +99,12 @@ pub(crate) async fn create(
 /// Returns the names and numbers of a new type.
 async fn reserve(name: &ObjectName, context: &ExecContext) -> Result<EnumType, SqlError> {
     let schema = super::temporary::schema_by_name(context, name).await?;
-    let (catalog, name) = (context.open.catalog().await?, name.name().text.clone());
+    let catalog = context.open.catalog().await?;
+    let name = name.name().text.clone();
     enumeration::check_free(context, &catalog, &schema, &name)?;
     names::hold_schema(context, &schema).await?;
-    let (oid, array_oid) = (context.new_number().await?, context.new_number().await?);
+    let oid = context.new_number().await?;
+    let array_oid = context.new_number().await?;
     Ok(EnumType { oid, array_oid, schema, name, labels: Vec::new() })
 }
 
@@ -111,12 +120,12 @@ fn multirange_name(EnumType { schema, name, .. }: &EnumType) -> ObjectName {
 fn only_checks(mut domain: Option<u32>, facts: &PlanFacts) -> bool {
     // A domain is based on an older one, so the chain ends.
     while let Some(known) = domain.and_then(|oid| facts.catalog.type_by_oid(oid))
-        && let TypeShape::Domain(own) = &known.descriptor.shape
+        && let TypeShape::Domain(definition) = &known.descriptor.shape
     {
-        if own.collation.is_some() || own.rules.precision.is_some() {
+        if definition.collation.is_some() || definition.rules.precision.is_some() {
             return false;
         }
-        domain = own.rules.domain;
+        domain = definition.rules.domain;
     }
     true
 }
@@ -126,8 +135,10 @@ fn subtype(
     given: &RangeAttributes,
     facts: &PlanFacts,
 ) -> Result<(DataType, Option<u32>), SqlError> {
-    let (ty, domain) =
-        (resolve_type(&given.subtype, facts)?, rules_in(&given.subtype, facts).domain);
+    let ty = resolve_type(&given.subtype, facts)?;
+    let domain = rules_in(&given.subtype, facts).domain;
+
+    // A domain can be the subtype only if it adds no modifier, precision or collation.
     let is_exact = domain.is_none() || ty.typmod() == -1 && only_checks(domain, facts);
     let ty = ty.without_modifier();
     if ty.is_pseudo() || ty == DataType::Unknown {
@@ -145,9 +156,11 @@ fn subtype(
         | DataType::Range(_)
         | DataType::Jsonb
         | DataType::Char(_) => false,
-        DataType::Compound(own) => own.sorts_like_parts(),
-        own => !own.names_objects(),
+        DataType::Compound(compound) => compound.sorts_like_parts(),
+        plain_type => !plain_type.names_objects(),
     };
+
+    // Only the default operator class is supported.
     let class = OperatorClass::default_of("btree", &ty).filter(|_| is_plain && is_exact);
     let Some(class) = class else {
         return Err(SqlError::unsupported(format!("a range of type {}", given.subtype.name)));
@@ -179,13 +192,13 @@ fn difference(
     facts: &PlanFacts,
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
-    let (types, shown) =
-        ([bound.clone(), bound.clone()], format!("function {name}({bound}, {bound})"));
+    let types = [bound.clone(), bound.clone()];
+    let shown = format!("function {name}({bound}, {bound})");
     let Some(oid) = find_function(name, &types, &[domain; 2], facts) else {
         return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{shown} does not exist")));
     };
-    if let Some(own) = facts.catalog.routine(oid) {
-        permit::authorize_schema(context, &facts.catalog, &own.schema, privilege::USAGE)?;
+    if let Some(routine) = facts.catalog.routine(oid) {
+        permit::authorize_schema(context, &facts.catalog, &routine.schema, privilege::USAGE)?;
         context.authorize(&facts.catalog, Operation::Whole(privilege::EXECUTE), oid)?;
         context.named_objects.borrow_mut().push(oid);
     }
@@ -222,6 +235,7 @@ async fn constructors(ty: &DefinedRange, context: &ExecContext) -> Result<(), Sq
         ("multirange_constructor2", vec![ranges]),
     ];
     for (body, parameters) in all {
+        // The constructors of a range have two or three parameters, and those of a multirange fewer.
         let is_multirange = parameters.len() < 2;
         let options = RoutineOptions {
             body: body.to_owned(),

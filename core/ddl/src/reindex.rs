@@ -20,9 +20,12 @@ pub(crate) async fn reindex(
     is_system: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, database, last) =
-        (context.open.catalog().await?, &context.facts.database, &name.name().text);
-    let all = || catalog.tables(database.oid).filter(|own| !is_temporary(&own.schema));
+    let catalog = context.open.catalog().await?;
+    let database = &context.facts.database;
+    let last = &name.name().text;
+    let all = || catalog.tables(database.oid).filter(|table| !is_temporary(&table.schema));
+
+    // Find the tables. `only` is the index, if the statement names one.
     let (tables, only): (Vec<u32>, _) = match kind {
         ObjectKind::Index => {
             match names::find(context, &catalog, name)?.ok_or_else(|| names::undefined(name))? {
@@ -39,7 +42,7 @@ pub(crate) async fn reindex(
             return Err(names::no_schema(last));
         }
         ObjectKind::Schema => {
-            (all().filter(|own| own.schema == *last).map(|own| own.oid).collect(), None)
+            (all().filter(|table| table.schema == *last).map(|table| table.oid).collect(), None)
         }
         ObjectKind::Database if is_system && concurrently => {
             return refuse("cannot reindex system catalogs concurrently");
@@ -49,16 +52,21 @@ pub(crate) async fn reindex(
         }
         // The tables of the catalog have only primary keys.
         ObjectKind::Database if is_system => return Ok(()),
-        ObjectKind::Database => (all().map(|own| own.oid).collect(), None),
+        ObjectKind::Database => (all().map(|table| table.oid).collect(), None),
         _ => (vec![names::table(context, &catalog, name)?.oid], None),
     };
+
+    // Rebuild the indexes of each table or partition that stores rows, in the order of their OIDs.
     let named = tables.iter().filter_map(|oid| catalog.table_by_oid(*oid));
     for table in BTreeMap::from_iter(
-        named.flat_map(|own| catalog.partition_tree(own)).map(|own| (own.oid, own)),
+        named
+            .flat_map(|table| catalog.partition_tree(table))
+            .map(|partition| (partition.oid, partition)),
     )
     .into_values()
-    .filter(|own| own.routing().is_none())
+    .filter(|table| table.routing().is_none())
     {
+        // In a partition, the named index stands for its copy.
         let copy =
             only.and_then(|oid| catalog.index_in(table, oid)).map(|at| table.indexes[at].oid);
         if kind == ObjectKind::Table && table.indexes.is_empty() && tables == [table.oid] {
@@ -89,32 +97,37 @@ async fn rebuild(
     else {
         return Ok(());
     };
-    let (old, catalog, mut filling) =
-        (&locked.value, context.open.catalog().await?, fill::Filling::default());
-    let (mut new, mut taken) =
-        (TableDescriptor { version: old.version + 1, ..(**old).clone() }, Vec::new());
-    for (at, own) in old.indexes.iter().enumerate() {
-        let mut own = own.clone();
-        own.options.collation.renew();
-        own.options.is_inverted = index::has_terms(old, &own.columns, &own.options);
-        own.options.is_covering = index::is_covering(own.unique, &own.options);
-        if own.primary || only.is_some_and(|only| only != own.oid) || !own.options.is_built() {
+    let old = &locked.value;
+    let catalog = context.open.catalog().await?;
+    let mut filling = fill::Filling::default();
+    let mut new = TableDescriptor { version: old.version + 1, ..(**old).clone() };
+    let mut taken = Vec::new();
+    for (at, old_index) in old.indexes.iter().enumerate() {
+        // A rebuilt index gets the present collation version and format, and a new id for its entries.
+        let mut index = old_index.clone();
+        index.options.collation.renew();
+        index.options.is_inverted = index::has_terms(old, &index.columns, &index.options);
+        index.options.is_covering = index::is_covering(index.unique, &index.options);
+        if index.primary || only.is_some_and(|only| only != index.oid) || !index.options.is_built()
+        {
             continue;
         }
-        let (oid, is_invalid) = (context.new_number().await?, own.options.build.take().is_some());
-        own.id = alter::added_id(&new, oid);
+        let oid = context.new_number().await?;
+        let is_invalid = index.options.build.take().is_some();
+        index.id = alter::added_id(&new, oid);
+        // Offline, the index is replaced at once. Online, a job builds an invalid index again, or builds a copy.
         if !is_online {
-            new.indexes[at] = own;
+            new.indexes[at] = index;
             filling.indexes.push(at);
         } else if is_invalid && only.is_some() {
             index_job::begin(&mut new, at, None, context);
-        } else if is_invalid || own.options.is_checked_later() {
+        } else if is_invalid || index.options.is_checked_later() {
             let what = if is_invalid {
                 "invalid index"
             } else {
                 "deferrable or exclusion constraint index"
             };
-            let message = format!("cannot reindex {what} \"{}\" concurrently", own.name);
+            let message = format!("cannot reindex {what} \"{}\" concurrently", index.name);
             if only.is_some() {
                 return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
             }
@@ -123,15 +136,18 @@ async fn rebuild(
                 SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message + ", skipping"),
             );
         } else {
-            let name = names::choose(&catalog, old, &own.name, "", "ccnew", &taken);
+            let name = names::choose(&catalog, old, &index.name, "", "ccnew", &taken);
             names::claim(context, &old.schema, &name, oid).await?;
             taken.push(name.clone());
-            let (replaces, last) = (Some(own.oid), new.indexes.len());
-            own.options.is_adopted_key = false;
-            new.indexes.push(IndexDescriptor { oid, name, constraint: false, ..own });
+            let replaces = Some(index.oid);
+            let last = new.indexes.len();
+            index.options.is_adopted_key = false;
+            new.indexes.push(IndexDescriptor { oid, name, constraint: false, ..index });
             index_job::begin(&mut new, last, replaces, context);
         }
     }
+
+    // Fill the replaced indexes while the writers are fenced.
     if filling.reads_rows() {
         shardforge_execute::foreign_key::settle_table(old.oid, context).await?;
         lock::fence(context, &locked).await?;
@@ -145,7 +161,7 @@ async fn rebuild(
 
 /// Names the indexes that get new entries. A build with CONCURRENTLY follows the commit.
 fn report(old: &TableDescriptor, new: &TableDescriptor, context: &ExecContext) {
-    for index in new.indexes.iter().filter(|own| !old.indexes.contains(own)) {
+    for index in new.indexes.iter().filter(|index| !old.indexes.contains(index)) {
         let state = if index.options.build.is_some() { "is being built" } else { "was reindexed" };
         let message = format!("index \"{}\" {state}", index.name);
         context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));

@@ -30,8 +30,8 @@ pub(crate) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), S
         (Some(Relation::Table(_)), ObjectKind::Index | ObjectKind::Table) => {
             return rename_table(what, context).await;
         }
-        (Some(Relation::Table(own)), ObjectKind::MaterializedView)
-            if own.materialized.is_some() =>
+        (Some(Relation::Table(table)), ObjectKind::MaterializedView)
+            if table.materialized.is_some() =>
         {
             return rename_table(what, context).await;
         }
@@ -122,7 +122,10 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
     let catalog = context.open.catalog().await?;
     let old = &locked.value;
     super::inheritance::check_rename(old, what, &catalog)?;
-    let (mut new, to) = ((**old).clone(), &what.to.text);
+
+    // Change the name in a copy of the descriptor.
+    let mut new = (**old).clone();
+    let to = &what.to.text;
     match &what.part {
         RenamedPart::Whole => {
             names::check_no_type(context, &catalog, &old.schema, to)?;
@@ -143,6 +146,7 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
         }
         RenamedPart::Constraint(from) => {
             let table = &old.name;
+            // The constraint of an index has the name of that index.
             let mut indexes = new.indexes.iter();
             let key = indexes.position(|index| index.constraint && index.name == from.text);
             if let Some(at) = key {
@@ -162,6 +166,8 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
             }
         }
     }
+
+    // Fence the writers with the old descriptor, and store the new version.
     lock::fence(context, &locked).await?;
     new.version += 1;
     alter::replace(context, &locked, &new).await

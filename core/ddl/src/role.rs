@@ -39,6 +39,8 @@ async fn locked(name: &Name, context: &ExecContext) -> Result<Locked<Principal>,
 
 pub(crate) async fn define(role: &CreateRole, context: &ExecContext) -> Result<(), SqlError> {
     let txn = &context.open.txn;
+
+    // Begin with the locked role for ALTER, or with a plain one for CREATE.
     let old = if role.alter { Some(locked(&role.name, context).await?) } else { None };
     let mut new = match &old {
         Some(old) => Principal::clone(&old.value),
@@ -52,6 +54,8 @@ pub(crate) async fn define(role: &CreateRole, context: &ExecContext) -> Result<(
         return Err(SqlError::unsupported("this change of the first superuser"));
     }
     context.open.change_catalog()?;
+
+    // The name is the key of the row, so a renamed role needs a new row.
     match old {
         Some(old) if old.value.name == new.name => rows::replace(txn, &old, &new).await?,
         old => {
@@ -69,6 +73,8 @@ pub(crate) async fn define(role: &CreateRole, context: &ExecContext) -> Result<(
         }
     }
     context.open.catalog_changed();
+
+    // Apply the memberships that the statement lists.
     for change in &role.grants {
         change_members(change, context).await?;
     }
@@ -81,6 +87,8 @@ async fn apply(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let options = &mut new.options;
+
+    // An attribute that the statement omits keeps its value.
     for (value, given) in [
         (&mut new.superuser, role.superuser),
         (&mut new.login, role.login),
@@ -113,11 +121,13 @@ async fn apply(
         let message = "empty string is not a valid password, clearing password";
         context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
     }
+
+    // An empty password removes the verifier. A SCRAM hash is stored as it is, and an MD5 hash is refused.
     new.verifier = match password.as_deref().unwrap_or_default() {
         "" => None,
         text if text.starts_with("SCRAM-SHA-256$")
             || text.strip_prefix("md5").is_some_and(|rest| {
-                rest.len() == 32 && rest.bytes().all(|own| own.is_ascii_hexdigit())
+                rest.len() == 32 && rest.bytes().all(|byte| byte.is_ascii_hexdigit())
             }) =>
         {
             Some(
@@ -142,11 +152,14 @@ pub(crate) async fn change_members(
     let [admin, inherit, set] = change.options;
     let grantor = grantor(change, context).await?;
     for name in &change.members {
-        let (old, catalog) = (locked(name, context).await?, context.open.catalog().await?);
+        // Memberships are stored in the member.
+        let old = locked(name, context).await?;
+        let catalog = context.open.catalog().await?;
         let mut new = Principal::clone(&old.value);
         for granted in &change.roles {
-            let (role, grants) =
-                (names::role(context, &catalog, granted)?.oid, &mut new.options.member_of);
+            let role = names::role(context, &catalog, granted)?.oid;
+            let grants = &mut new.options.member_of;
+            // Add or remove the membership. It must not be circular. A REVOKE with options keeps the membership.
             match (change.is_grant, grants.iter().any(|grant| grant.role == role)) {
                 (true, false) if role == DATABASE_OWNER => {
                     let message = format!("role \"{granted}\" cannot have explicit members");
@@ -181,6 +194,7 @@ pub(crate) async fn change_members(
                 }
                 (_, true) => {}
             }
+            // Apply the options that the statement names.
             for grant in grants.iter_mut().filter(|grant| grant.role == role) {
                 (grant.admin, grant.inherit, grant.set) = (
                     admin.unwrap_or(grant.admin),
@@ -202,6 +216,6 @@ async fn grantor(change: &MemberChange, context: &ExecContext) -> Result<u32, Sq
     };
     let catalog = context.open.catalog().await?;
     let role = names::role(context, &catalog, name)?.oid;
-    let is_permitted = context.authority(&catalog).has(|own| own.oid == role);
+    let is_permitted = context.authority(&catalog).has(|principal| principal.oid == role);
     if is_permitted { Ok(role) } else { Err(context.denied("must be superuser to set grantor")) }
 }

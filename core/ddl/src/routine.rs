@@ -58,9 +58,14 @@ pub(crate) async fn described(
     let parameters = parameters(&create.parameters, context).await?;
     let facts = PlanFacts::of(context).await?;
     let returns = result(create, &parameters, &facts)?;
-    for own in create.parameters.iter().map(|own| &own.ty).chain(&create.returns) {
-        if let TypeReference::Of(name) = own {
-            let oid = rules_of(own, &facts).domain.unwrap_or(resolve_reference(own, &facts)?.oid());
+
+    // Send a notice for each %TYPE, as PostgreSQL does.
+    for reference in create.parameters.iter().map(|parameter| &parameter.ty).chain(&create.returns)
+    {
+        if let TypeReference::Of(name) = reference {
+            let oid = rules_of(reference, &facts)
+                .domain
+                .unwrap_or(resolve_reference(reference, &facts)?.oid());
             let ty = pg_catalog::name_of(context, &DataType::Regtype, oid).unwrap_or_default();
             super::alter_table::notice(
                 context,
@@ -68,24 +73,30 @@ pub(crate) async fn described(
             );
         }
     }
-    let all = parameters.iter().map(|own| &own.ty).chain([&returns]);
+    let all = parameters.iter().map(|parameter| &parameter.ty).chain([&returns]);
     if let Some(ty) = all.into_iter().find(|ty| ty.is_transient() && !ty.is_pseudo()) {
         return Err(SqlError::unsupported(format!("a routine with type {}", ty.name())));
     }
-    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+
+    // A function with one output parameter returns the domain of that parameter.
+    let outputs: Vec<_> =
+        parameters.iter().filter(|parameter| parameter.mode.is_output()).collect();
     let domain = match outputs[..] {
         [only] if !create.options.is_procedure => only.domain,
         _ => create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain),
     };
-    let types = parameters.iter().map(|own| own.domain.or(own.ty.user_oid()));
+
+    // Keep the types of the parameters and of the result from being dropped.
+    let types = parameters.iter().map(|parameter| parameter.domain.or(parameter.ty.user_oid()));
     for used in types.chain([domain.or(returns.user_oid())]) {
         context.named_objects.borrow_mut().extend(used);
         // The row type of a table has no descriptor of its own.
         names::hold_type(context, used.filter(|oid| facts.catalog.type_by_oid(*oid).is_some()))
             .await?;
     }
-    let (oid, database, owner) =
-        (context.new_number().await?, context.facts.database.oid, context.facts.user.oid);
+    let oid = context.new_number().await?;
+    let database = context.facts.database.oid;
+    let owner = context.facts.user.oid;
     let mut new = RoutineDescriptor {
         oid,
         database,
@@ -103,12 +114,17 @@ pub(crate) async fn described(
     create
         .clauses
         .iter()
-        .try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
+        .try_for_each(|clause| routine_rules::apply(clause, &mut new.options, context))?;
     // The body keeps the meaning that its strings have now, whatever the settings of a caller are.
-    let own =
-        new.options.clauses.settings.iter().find(|own| own.0 == "standard_conforming_strings");
-    let settings =
-        own.map_or(Ok(context.settings()), |own| context.settings().changed(&own.0, Some(&own.1)))?;
+    let string_setting = new
+        .options
+        .clauses
+        .settings
+        .iter()
+        .find(|setting| setting.0 == "standard_conforming_strings");
+    let settings = string_setting.map_or(Ok(context.settings()), |setting| {
+        context.settings().changed(&setting.0, Some(&setting.1))
+    })?;
     if let Some(converted) = settings.conforming(&new.options.body).filter(|_| !create.is_standard)
     {
         new.options.body = converted.text;
@@ -129,6 +145,8 @@ pub(crate) async fn store(
             .cloned())
     };
     let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
+
+    // Only the owner may replace a routine. The kind must stay, and the signature must be compatible.
     context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
     let old = &locked.value;
     if old.kind() != new.kind() || old.form.direct() != new.form.direct() {
@@ -144,6 +162,8 @@ pub(crate) async fn store(
             routine_signature(context, old)
         ))
     })?;
+
+    // The routine keeps its OID and its owner.
     rows::replace(
         &context.open.txn,
         &locked,
@@ -158,11 +178,15 @@ async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), Sq
     context.open.change_catalog()?;
     let catalog = context.open.catalog().await?;
     let others = Vec::from_iter(
-        catalog.routines(new.database).filter(|own| own.name == new.name && own.oid != new.oid),
+        catalog
+            .routines(new.database)
+            .filter(|routine| routine.name == new.name && routine.oid != new.oid),
     );
-    let mut extensions = catalog.extensions(new.database).filter(|own| own.schema == new.schema);
-    let exists = others.iter().any(|own| own.is_named_like(new))
-        || extensions.any(|own| shardforge_planner::bind::repeats_member(new, &own.name))
+    let mut extensions =
+        catalog.extensions(new.database).filter(|extension| extension.schema == new.schema);
+    let exists = others.iter().any(|other_routine| other_routine.is_named_like(new))
+        || extensions
+            .any(|extension| shardforge_planner::bind::repeats_member(new, &extension.name))
         || match rows::insert_described(&context.open.txn, new).await {
             Err(TxnError::Duplicate { .. }) => true,
             other => other.map(|()| false)?,
@@ -197,13 +221,15 @@ async fn parameters(
         let message = format!("functions cannot have more than {PARAMETERS_MAX} arguments");
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let (facts, mut all) = (PlanFacts::of(context).await?, Vec::new());
+    let facts = PlanFacts::of(context).await?;
+    let mut all = Vec::new();
     for ParameterDefinition { mode, name, ty, default } in definitions {
         let column =
             ColumnDescriptor::new(0, name, resolve_reference(ty, &facts)?.without_modifier());
         if column.ty.element() == Some(DataType::Record) {
             return Err(SqlError::unsupported(format!("this parameter of type {}", column.ty)));
         }
+        // The default of a polymorphic parameter is not cast to the parameter's type.
         let default = match default {
             Some(source) if is_generic(&column.ty) => {
                 Some(definition::resolve(source, StoredKind::Value(&DataType::Unknown), context)?.0)
@@ -214,9 +240,9 @@ async fn parameters(
         // Such defaults could refer to each other without end.
         if default
             .iter()
-            .flat_map(|own| own.uses())
+            .flat_map(|text| text.uses())
             .filter_map(|oid| facts.catalog.routine(oid))
-            .any(|other| other.parameters.iter().any(|own| own.default.is_some()))
+            .any(|other| other.parameters.iter().any(|parameter| parameter.default.is_some()))
         {
             return Err(SqlError::unsupported("a default that calls a function with defaults"));
         }
@@ -236,7 +262,8 @@ fn result(
     parameters: &[RoutineParameter],
     facts: &PlanFacts,
 ) -> Result<DataType, SqlError> {
-    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let outputs: Vec<_> =
+        parameters.iter().filter(|parameter| parameter.mode.is_output()).collect();
     let implied = match (outputs.as_slice(), create.options.is_procedure) {
         ([], true) => Some(DataType::Void),
         ([], false) => None,
@@ -266,43 +293,45 @@ pub(crate) fn find(
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Result<Rc<RoutineDescriptor>, SqlError> {
-    let (scope, kind) = (
-        pg_catalog::scope(context, catalog),
-        if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] },
-    );
+    let scope = pg_catalog::scope(context, catalog);
+    let kind = if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] };
     if name.kind.is_linguistic() {
         return super::linguistic::find(name, scope);
     }
-    let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
+
+    // Resolve the types of the inputs, and collect the candidates with this name.
+    let inputs = name.parameters.iter().flatten().filter(|parameter| parameter.mode.is_input());
     let types = inputs
         .clone()
-        .map(|own| resolve_reference(&own.ty, &scope))
+        .map(|parameter| resolve_reference(&parameter.ty, &scope))
         .collect::<Result<Vec<_>, _>>()?;
     let mut found = match name.kind {
         RoutineKind::Operator | RoutineKind::Cast => scope.operators(&name.name),
         _ => scope.routines(&name.name),
     };
-    let is_kind = |own: &RoutineDescriptor| {
+    let is_kind = |routine: &RoutineDescriptor| {
         name.kind == RoutineKind::Routine
-            || own.kind() == kind
-            || (kind, own.kind()) == ("function", "aggregate")
+            || routine.kind() == kind
+            || (kind, routine.kind()) == ("function", "aggregate")
     };
     // A list without modes may also contain the output parameters of a procedure.
     let has_no_modes = name.kind != RoutineKind::Function
-        && name.parameters.iter().flatten().all(|own| own.mode == ParameterMode::In);
+        && name.parameters.iter().flatten().all(|parameter| parameter.mode == ParameterMode::In);
     let oids = || {
         inputs
             .clone()
             .zip(&types)
-            .map(|(own, ty)| rules_of(&own.ty, &scope).domain.unwrap_or(ty.oid()))
+            .map(|(parameter, ty)| rules_of(&parameter.ty, &scope).domain.unwrap_or(ty.oid()))
     };
-    found.retain(|own| match name.parameters {
-        None => is_kind(own),
+
+    // Without a parameter list, keep the candidates of the right kind. With one, keep those with its types.
+    found.retain(|routine| match name.parameters {
+        None => is_kind(routine),
         Some(_) => {
-            own.declared_oids().eq(oids())
+            routine.declared_oids().eq(oids())
                 || has_no_modes
-                    && own.options.is_procedure
-                    && own.parameters.iter().map(RoutineParameter::declared_oid).eq(oids())
+                    && routine.options.is_procedure
+                    && routine.parameters.iter().map(RoutineParameter::declared_oid).eq(oids())
         }
     });
     let shown = format!(
@@ -310,6 +339,8 @@ pub(crate) fn find(
         name.name,
         types.iter().map(DataType::base_name).collect::<Vec<_>>().join(", ")
     );
+
+    // Exactly one routine must remain.
     match found.as_slice() {
         [one] if is_kind(one) => Ok(Rc::clone(one)),
         [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
@@ -392,7 +423,8 @@ pub(crate) async fn alter(
     else {
         return Ok(());
     };
-    let (mut new, catalog) = ((*locked.value).clone(), context.open.catalog().await?);
+    let mut new = (*locked.value).clone();
+    let catalog = context.open.catalog().await?;
     match change {
         ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
         ObjectChange::Rename(to) => new.name.clone_from(&to.text),
@@ -418,7 +450,9 @@ pub(crate) async fn change(
     if new.form.is_aggregate() {
         return Err(is_aggregate(&new));
     }
-    clauses.iter().try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
+    clauses
+        .iter()
+        .try_for_each(|clause| routine_rules::apply(clause, &mut new.options, context))?;
     replace(&locked, &new, context).await
 }
 
@@ -438,7 +472,8 @@ pub(crate) async fn drop(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let locate = |catalog: &Catalog| {
-        let (mut roots, mut missing) = (Vec::new(), Vec::new());
+        let mut roots = Vec::new();
+        let mut missing = Vec::new();
         for name in names {
             match find(name, context, catalog) {
                 Ok(routine)
@@ -487,8 +522,8 @@ fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<
     if old.result() != new.result() {
         return Err(error.detail("Row type defined by OUT parameters is different."));
     }
-    let [old, new] =
-        [old, new].map(|routine| routine.parameters.iter().filter(|own| own.mode.is_input()));
+    let [old, new] = [old, new]
+        .map(|routine| routine.parameters.iter().filter(|parameter| parameter.mode.is_input()));
     for (old, new) in old.zip(new) {
         if !old.name.is_empty() && old.name != new.name {
             let message = format!("cannot change name of input parameter \"{}\"", old.name);

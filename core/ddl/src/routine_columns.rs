@@ -24,7 +24,7 @@ pub(crate) async fn resolve(
         routine.resolved = Some(Box::default());
         routine_rules::check_body(routine, offset, context).await?;
         for oid in catalog.row_sources(routine) {
-            routine.resolved.iter_mut().for_each(|own| own.record_columns(oid, &catalog));
+            routine.resolved.iter_mut().for_each(|resolved| resolved.record_columns(oid, &catalog));
             hold::relation(context, oid).await?;
         }
         if context.open.catalog().await?.version() == catalog.version() {
@@ -39,21 +39,25 @@ pub(crate) async fn users(
     used: ViewUse,
     context: &ExecContext,
 ) -> Result<Vec<(u32, String)>, SqlError> {
-    let (facts, mut found) = (PlanFacts::of(context).await?, Vec::new());
-    for own in facts.catalog.routines(facts.database.oid).filter(|own| own.resolved.is_some()) {
-        context.tick(1 + own.options.body.len() / 32).await;
+    let facts = PlanFacts::of(context).await?;
+    let mut found = Vec::new();
+    for routine in
+        facts.catalog.routines(facts.database.oid).filter(|routine| routine.resolved.is_some())
+    {
+        context.tick(1 + routine.options.body.len() / 32).await;
         let is_used = match used.column {
             // A body that cannot be bound may use each column.
             Some(_) => {
-                facts.catalog.row_sources(own).contains(&used.oid)
-                    && body_references(own, &facts).is_none_or(|all| all.columns.contains(&used))
+                facts.catalog.row_sources(routine).contains(&used.oid)
+                    && body_references(routine, &facts)
+                        .is_none_or(|all| all.columns.contains(&used))
             }
-            None => body_references(own, &facts)
-                .is_some_and(|all| all.columns.iter().any(|own| own.oid == used.oid)),
+            None => body_references(routine, &facts)
+                .is_some_and(|all| all.columns.iter().any(|column| column.oid == used.oid)),
         };
-        found.extend(
-            is_used.then(|| (own.oid, describe(context, &facts.catalog, Object::Routine(own.oid)))),
-        );
+        found.extend(is_used.then(|| {
+            (routine.oid, describe(context, &facts.catalog, Object::Routine(routine.oid)))
+        }));
     }
     Ok(found)
 }

@@ -25,6 +25,8 @@ pub(crate) fn apply(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let refused = |message: &str| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
+
+    // A number that equals the default is not stored.
     let number = |what: &str, value: f32, usual: f32| match 0.0 < value && value.is_finite() {
         true => Ok((value != usual).then(|| value.to_string())),
         false => Err(refused(&format!("{what} must be positive"))),
@@ -34,10 +36,13 @@ pub(crate) fn apply(
         RoutineClause::Set(None) => {
             (options.search_path, options.clauses.settings) = (None, Vec::new())
         }
-        RoutineClause::Set(Some(own)) => set(options, &own.name, own.value.clone(), context)?,
+        RoutineClause::Set(Some(setting)) => {
+            set(options, &setting.name, setting.value.clone(), context)?
+        }
         RoutineClause::SetCurrent(name) => {
             set(options, name, Some(context.settings().show(name)?), context)?
         }
+        // The remaining clauses apply only to functions.
         _ if options.is_procedure => {
             return Err(invalid("invalid attribute in procedure definition"));
         }
@@ -83,8 +88,10 @@ fn set(
         context.settings().changed(name, value.as_deref())?;
     }
     let all = &mut options.clauses.settings;
-    let place =
-        all.iter().position(|(own, _)| own == name).map_or(all.len()..all.len(), |at| at..at + 1);
+    let place = all
+        .iter()
+        .position(|(setting_name, _)| setting_name == name)
+        .map_or(all.len()..all.len(), |at| at..at + 1);
     all.splice(place, value.map(|value| (name.to_owned(), value)));
     if SETTINGS_MAX < all.len() {
         return Err(SqlError::new(
@@ -97,24 +104,34 @@ fn set(
 
 /// Checks the order, the names and the types of the parameters.
 pub(crate) fn check_signature(routine: &RoutineDescriptor) -> Result<(), SqlError> {
-    for (at, own) in routine.parameters.iter().enumerate() {
-        let (earlier, is_input) = (&routine.parameters[..at], own.mode.is_input());
+    for (at, parameter) in routine.parameters.iter().enumerate() {
+        // Two inputs or two outputs cannot have the same name.
+        let earlier = &routine.parameters[..at];
+        let is_input = parameter.mode.is_input();
         let is_taken = earlier.iter().any(|other| {
-            other.name == own.name
+            other.name == parameter.name
                 && (is_input && other.mode.is_input()
-                    || own.mode.is_output() && other.mode.is_output())
+                    || parameter.mode.is_output() && other.mode.is_output())
         });
-        if is_taken && !own.name.is_empty() {
-            return Err(invalid(format!("parameter name \"{}\" used more than once", own.name)));
+        if is_taken && !parameter.name.is_empty() {
+            return Err(invalid(format!(
+                "parameter name \"{}\" used more than once",
+                parameter.name
+            )));
         }
-        check_determined(&own.ty, routine, "result")?;
-        let is_late =
-            routine.takes(own) && earlier.iter().any(|own| own.mode == ParameterMode::Variadic);
-        let lacks_default = routine.takes(own)
-            && own.default.is_none()
-            && earlier.iter().any(|own| own.default.is_some());
+        check_determined(&parameter.ty, routine, "result")?;
+        // VARIADIC and the parameters with defaults come last.
+        let is_late = routine.takes(parameter)
+            && earlier
+                .iter()
+                .any(|earlier_parameter| earlier_parameter.mode == ParameterMode::Variadic);
+        let lacks_default = routine.takes(parameter)
+            && parameter.default.is_none()
+            && earlier.iter().any(|earlier_parameter| earlier_parameter.default.is_some());
         return Err(invalid(match is_input {
-            true if own.mode == ParameterMode::Variadic && own.variadic_element().is_none() => {
+            true if parameter.mode == ParameterMode::Variadic
+                && parameter.variadic_element().is_none() =>
+            {
                 "VARIADIC parameter must be an array"
             }
             true if is_late => "VARIADIC parameter must be the last input parameter",
@@ -122,7 +139,7 @@ pub(crate) fn check_signature(routine: &RoutineDescriptor) -> Result<(), SqlErro
                 "input parameters after one with a default value must also have defaults"
             }
             false if is_late => "VARIADIC parameter must be the last parameter",
-            false if own.default.is_some() => "only input parameters can have default values",
+            false if parameter.default.is_some() => "only input parameters can have default values",
             false if lacks_default => {
                 "procedure OUT parameters cannot appear after one with a default value"
             }
@@ -159,17 +176,22 @@ async fn bind_body(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let code = context.services.routines.parse_body(routine, context).await?;
+
+    // Report shadowed variables, if the settings request that check.
     for name in &code.shadowing {
         let error = SqlError::new(
             sqlstate::DUPLICATE_ALIAS,
             format!("variable \"{name}\" shadows a previously defined variable"),
         );
-        let located =
-            |_: &str| error.with(|own| own.position = offset.map(|start| start + name.position));
+        let located = |_: &str| {
+            error.with(|fields| fields.position = offset.map(|start| start + name.position))
+        };
         context
             .extra_check("shadowed_variables", located)
             .map_err(|error| error.without_position().at(name.position))?;
     }
+
+    // PL/pgSQL and polymorphic bodies are bound only when they are called. Check only their RETURN statements.
     if routine.options.is_plpgsql || routine.signature().any(is_generic) {
         return code.returns.iter().try_for_each(
             |ReturnSite { is_next, has_value, position: at }| {
@@ -177,19 +199,22 @@ async fn bind_body(
             },
         );
     }
-    let (mut facts, mut body, mut columns) =
-        (PlanFacts::of(context).await?, routine.standard_body(), Vec::new());
+
+    // Bind each statement. A body in a string uses the search path of the routine, if it has one.
+    let mut facts = PlanFacts::of(context).await?;
+    let mut body = routine.standard_body();
+    let mut columns = Vec::new();
     if let (Some(path), None) = (&routine.options.search_path, &body) {
         facts.search_path = facts.temporary.extend(&search_path_of(path, &context.facts.user.name));
     }
-    let own = Rc::new(routine.clone());
+    let shared_routine = Rc::new(routine.clone());
     for site in &code.sites {
-        context.tick(1 + own.options.body.len() / 64).await;
+        context.tick(1 + shared_routine.options.body.len() / 64).await;
         columns.clear();
         if site.statement.properties().runner == Runner::Plan {
             columns = match define_statement(
                 &site.statement,
-                &own,
+                &shared_routine,
                 body.as_mut(),
                 Definer::new(&facts, context),
             ) {
@@ -199,8 +224,10 @@ async fn bind_body(
             };
         }
     }
-    context.named_objects.borrow_mut().extend(body.iter().flat_map(|own| own.uses()));
-    routine.resolved = body.map(|own| own.resolved);
+    context.named_objects.borrow_mut().extend(body.iter().flat_map(|text| text.uses()));
+    routine.resolved = body.map(|text| text.resolved);
+
+    // The columns of the last statement must match the result type.
     let Some(detail) = mismatch(&columns, &routine.result()) else { return Ok(()) };
     Err(invalid(format!(
         "return type mismatch in function declared to return {}",
@@ -245,8 +272,10 @@ fn check_return(
     is_next: bool,
     has_value: bool,
 ) -> Result<(), SqlError> {
-    let (options, verb) = (&routine.options, if is_next { "RETURN NEXT" } else { "RETURN" });
-    let (mismatch, syntax) = (sqlstate::DATATYPE_MISMATCH, sqlstate::SYNTAX_ERROR);
+    let options = &routine.options;
+    let verb = if is_next { "RETURN NEXT" } else { "RETURN" };
+    let mismatch = sqlstate::DATATYPE_MISMATCH;
+    let syntax = sqlstate::SYNTAX_ERROR;
     let (state, place) = match is_next {
         true if !options.returns_set => {
             return Err(SqlError::new(mismatch, "cannot use RETURN NEXT in a non-SETOF function"));
@@ -254,7 +283,7 @@ fn check_return(
         false if options.returns_set => (mismatch, "function returning set"),
         false if options.is_procedure => (syntax, "a procedure"),
         false if routine.returns == DataType::Void => (mismatch, "function returning void"),
-        _ if routine.parameters.iter().any(|own| own.mode.is_output()) => {
+        _ if routine.parameters.iter().any(|parameter| parameter.mode.is_output()) => {
             (mismatch, "function with OUT parameters")
         }
         _ if has_value => return Ok(()),

@@ -39,7 +39,7 @@ pub(crate) fn types_with(
     database: u32,
     oid: u32,
 ) -> impl Iterator<Item = &UserType> {
-    catalog.types(database).filter(move |own| contains(&own.ty, oid))
+    catalog.types(database).filter(move |user_type| contains(&user_type.ty, oid))
 }
 
 /// Keeps a table as it is, for a new column, field or domain with the type of its rows.
@@ -72,7 +72,7 @@ pub(crate) fn check_acyclic(
     // The type may have changed while the statement has waited for its lock.
     if field
         .user_oid()
-        .and_then(|own| catalog.data_type(own, -1))
+        .and_then(|type_oid| catalog.data_type(type_oid, -1))
         .is_some_and(|ty| contains(&ty, oid))
     {
         let message = format!("composite type {name} cannot be made a member of itself");
@@ -83,9 +83,11 @@ pub(crate) fn check_acyclic(
 
 /// Fails with 54001 if a changed row type makes a type around it too large.
 pub(crate) async fn check_sizes(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
-    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
-    let columns = catalog.tables(database).flat_map(|own| &own.columns).map(|own| &own.ty);
-    for ty in columns.chain(catalog.types(database).map(|own| &own.ty)) {
+    let catalog = context.open.catalog().await?;
+    let database = context.facts.database.oid;
+    let columns =
+        catalog.tables(database).flat_map(|table| &table.columns).map(|column| &column.ty);
+    for ty in columns.chain(catalog.types(database).map(|user_type| &user_type.ty)) {
         context.tick(1).await;
         check_nesting(ty).or_else(|error| if contains(ty, oid) { Err(error) } else { Ok(()) })?;
     }
@@ -98,20 +100,25 @@ fn has_literals(catalog: &Catalog, database: u32, oid: u32) -> bool {
         let mut types = resolved.literals.keys().filter_map(|key| catalog.data_type(key.1, key.2));
         types.any(|ty| contains(&ty, oid))
     };
-    let any = |texts: Vec<&mut StoredSql>| texts.iter().any(|own| has(&own.resolved));
-    catalog.queries(database).any(|own| has(&own.query.resolved))
-        || catalog.types(database).any(|own| any((*own.descriptor).clone().stored_mut()))
-        || catalog.routines(database).any(|own| {
-            let defaults = own.parameters.iter().flat_map(|own| &own.default);
-            defaults.map(|own| &own.resolved).chain(&own.resolved).any(|own| has(own))
+    let any = |texts: Vec<&mut StoredSql>| texts.iter().any(|text| has(&text.resolved));
+    catalog.queries(database).any(|view| has(&view.query.resolved))
+        || catalog
+            .types(database)
+            .any(|user_type| any((*user_type.descriptor).clone().stored_mut()))
+        || catalog.routines(database).any(|routine| {
+            let defaults = routine.parameters.iter().flat_map(|parameter| &parameter.default);
+            defaults
+                .map(|default| &default.resolved)
+                .chain(&routine.resolved)
+                .any(|resolved| has(resolved))
         })
-        || catalog.tables(database).any(|own| {
-            any((**own).clone().stored_mut())
+        || catalog.tables(database).any(|table| {
+            any((**table).clone().stored_mut())
                 || catalog
                     .security
                     .protections
-                    .get(&(database, own.oid, None))
-                    .is_some_and(|own| any(own.clone().stored_mut()))
+                    .get(&(database, table.oid, None))
+                    .is_some_and(|protection| any(protection.clone().stored_mut()))
         })
 }
 
@@ -122,33 +129,44 @@ pub(crate) async fn change_table<'t>(
     context: &ExecContext,
 ) -> Result<Cow<'t, TableDescriptor>, SqlError> {
     let catalog = context.open.catalog().await?;
-    new.columns.iter().try_for_each(|own| check_acyclic(&new.name, new.oid, &own.ty, &catalog))?;
-    let drops = || old.columns.iter().any(|own| new.column_by_id(own.id).is_none());
-    let is_retyped = |own: &ColumnDescriptor| {
-        old.column_by_id(own.id).is_some_and(|was| was.ty.oid() != own.ty.oid())
+    new.columns
+        .iter()
+        .try_for_each(|column| check_acyclic(&new.name, new.oid, &column.ty, &catalog))?;
+    let drops = || old.columns.iter().any(|column| new.column_by_id(column.id).is_none());
+
+    // A stored literal of the row type cannot follow a column to another type.
+    let is_retyped = |column: &ColumnDescriptor| {
+        old.column_by_id(column.id).is_some_and(|was| was.ty.oid() != column.ty.oid())
     };
     if new.columns.iter().any(is_retyped)
         && has_literals(&catalog, context.facts.database.oid, old.oid)
     {
         return Err(refused("a literal in a definition"));
     }
+
+    // Nothing more is needed unless a stored value or literal depends on the changed columns.
     if old.columns == new.columns
         || !(catalog.is_stored_type(old.oid)
             || drops() && has_literals(&catalog, context.facts.database.oid, old.oid))
     {
         return Ok(Cow::Borrowed(new));
     }
+
+    // Record the dropped columns as gaps, so that old values stay readable.
     let mut new = new.clone();
     for (at, column) in old.columns.iter().enumerate().rev() {
         if new.column_by_id(column.id).is_none() {
             new.gaps.add(at, &column.ty);
         }
     }
-    let form =
-        |own: &ColumnDescriptor| (own.ty.oid(), own.ty.typmod(), own.rules, own.tuning.collation);
-    let effects = new.columns.iter().map(|own| match old.column_by_id(own.id) {
-        Some(was) if form(was) == form(own) => RowEffect::Plans,
-        None if own.default.is_none() => RowEffect::Keys,
+
+    // The strongest effect of any column decides which tables can keep their values.
+    let form = |column: &ColumnDescriptor| {
+        (column.ty.oid(), column.ty.typmod(), column.rules, column.tuning.collation)
+    };
+    let effects = new.columns.iter().map(|column| match old.column_by_id(column.id) {
+        Some(was) if form(was) == form(column) => RowEffect::Plans,
+        None if column.default.is_none() => RowEffect::Keys,
         _ => RowEffect::Values,
     });
     let effect = effects
@@ -163,13 +181,16 @@ pub(crate) async fn update_holders(
     effect: RowEffect,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
-    for own in types_with(&catalog, database, oid).map(|own| &own.descriptor) {
-        if let TypeShape::Domain(domain) = &own.shape
+    let catalog = context.open.catalog().await?;
+    let database = context.facts.database.oid;
+
+    // A domain with a check or a default over the type allows only changes that affect plans alone.
+    for descriptor in types_with(&catalog, database, oid).map(|user_type| &user_type.descriptor) {
+        if let TypeShape::Domain(domain) = &descriptor.shape
             && RowEffect::Keys <= effect
             && (!domain.checks.is_empty() || domain.default.is_some())
         {
-            return Err(refused(&format!("type {}", own.definition.shown())));
+            return Err(refused(&format!("type {}", descriptor.definition.shown())));
         }
     }
     let (kind, what) = if catalog.table_by_oid(oid).is_some() {
@@ -179,15 +200,27 @@ pub(crate) async fn update_holders(
     };
     for table in catalog.tables(database) {
         context.tick(table.columns.len()).await;
-        let keys = table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key));
-        if keys.flat_map(|own| &own.options.expressions).any(|own| contains(&own.1, oid)) {
+        // An expression key that contains the type prevents any change.
+        let keys = table
+            .indexes
+            .iter()
+            .chain(table.partitioning.iter().map(|partitioning| &partitioning.key));
+        if keys
+            .flat_map(|index| &index.options.expressions)
+            .any(|expression| contains(&expression.1, oid))
+        {
             return Err(refused(&format!("a key of table {}", table.name)));
-        } else if !table.columns.iter().any(|own| contains(&own.ty, oid)) {
+        } else if !table.columns.iter().any(|column| contains(&column.ty, oid)) {
             continue;
         }
+        // Lock a table with such a column, and check that the column can keep its values.
         let Some(locked) = lock::table(context, table.oid).await? else { continue };
         let table = &*locked.value;
-        for (at, column) in table.columns.iter().enumerate().filter(|own| contains(&own.1.ty, oid))
+        for (at, column) in table
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|numbered_column| contains(&numbered_column.1.ty, oid))
         {
             if effect == RowEffect::Values || effect == RowEffect::Keys && !is_plain(table, at) {
                 let message = format!(
@@ -215,14 +248,19 @@ pub(crate) fn refused(user: &str) -> SqlError {
 
 /// Whether no key or expression depends on the fields of a column.
 fn is_plain(table: &TableDescriptor, at: usize) -> bool {
-    let (column, key) = (&table.columns[at], table.partitioning.iter().map(|own| &own.key));
+    let column = &table.columns[at];
+    let key = table.partitioning.iter().map(|partitioning| &partitioning.key);
     column.default.is_none()
         && !table
             .columns
             .iter()
-            .flat_map(|own| &own.default)
-            .any(|own| own.columns().any(|id| id == column.id))
-        && !table.triggers.iter().any(|own| own.uses.contains(&column.id))
-        && !table.checks.iter().any(|own| own.columns.contains(&column.id))
-        && !table.indexes.iter().chain(key).any(|index| index.ordinals(table).any(|own| own == at))
+            .flat_map(|table_column| &table_column.default)
+            .any(|default| default.columns().any(|id| id == column.id))
+        && !table.triggers.iter().any(|trigger| trigger.uses.contains(&column.id))
+        && !table.checks.iter().any(|check| check.columns.contains(&column.id))
+        && !table
+            .indexes
+            .iter()
+            .chain(key)
+            .any(|index| index.ordinals(table).any(|ordinal| ordinal == at))
 }

@@ -64,7 +64,7 @@ impl RowSample {
             .iter()
             .flat_map(|(_, row)| decoder.references(row))
             .flatten()
-            .map(|(_, own)| own.size_bytes())
+            .map(|(_, reference)| reference.size_bytes())
             .sum();
         TableStatistics {
             table,
@@ -107,8 +107,11 @@ impl RowSample {
         expr: &Expr,
         key: ((u16, u32), &DataType),
     ) -> Option<ColumnStatistics> {
-        let (zone, wanted) = (Zone::default(), Vec::from_iter(BTreeSet::from_iter(expr.columns())));
-        let (mut values, mut bytes, end) = (Vec::new(), 0, work::total() + EXPRESSION_WORK_MAX);
+        let zone = Zone::default();
+        let wanted = Vec::from_iter(BTreeSet::from_iter(expr.columns()));
+        let mut values = Vec::new();
+        let mut bytes = 0;
+        let end = work::total() + EXPRESSION_WORK_MAX;
         // The rows of each level are spread over the whole table.
         let mut rows = Vec::from_iter(self.rows.iter().enumerate());
         rows.sort_by_key(|(_, (level, _))| std::cmp::Reverse(*level));
@@ -142,11 +145,16 @@ impl RowSample {
             Datum::Json(text) | Datum::Char(text, _) => Datum::Text(text),
             other => other,
         };
+
+        // Sort the values that are not null, and keep the original position of each.
         let mut values: Vec<(usize, Datum)> =
             values.map(comparable).filter(|value| !value.is_null()).enumerate().collect();
         values.sort_by(|a, b| a.1.cmp(&b.1));
         work::charge(4 * rows as u64);
-        let (count, sampled) = (values.len() as f64, rows as f64);
+        let count = values.len() as f64;
+        let sampled = rows as f64;
+
+        // Estimate the number of distinct values with the Duj1 estimator of Haas and Stokes, as PostgreSQL does.
         let groups: Vec<_> = values.chunk_by(|a, b| a.1 == b.1).collect();
         let singles = groups.iter().filter(|group| group.len() == 1).count() as f64;
         let distinct = if values.is_empty() {
@@ -157,11 +165,15 @@ impl RowSample {
                 .round()
         };
         let (common, bounds) = distribution(&groups, ty, columns, count, sampled);
+
+        // The correlation is Spearman's: it compares the rank of each value with its position.
         let squares: f64 = values
             .iter()
             .enumerate()
             .map(|(rank, (row, _))| rank.abs_diff(*row).pow(2) as f64)
             .sum();
+
+        // A type of variable length has the average width of its values.
         let width = match ty.len() {
             len @ 1.. => len.into(),
             _ => {
@@ -199,7 +211,8 @@ fn distribution(
             && !matches!(value, Datum::Array(_) | Datum::Record(_) | Datum::Compound(_))
             && !matches!(ty, DataType::Json | DataType::Jsonb)
     };
-    let (limit, mean) = (VALUES_MAX.0.min(VALUES_MAX.1 / width), count / groups.len() as f64);
+    let limit = VALUES_MAX.0.min(VALUES_MAX.1 / width);
+    let mean = count / groups.len() as f64;
     // A value is common if chance hardly explains its count.
     let least = if groups.len() <= limit { 2.0 } else { mean + 4.0 * mean.sqrt() };
     let mut common: Vec<(Datum, f64)> = groups

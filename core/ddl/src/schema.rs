@@ -49,19 +49,22 @@ pub(crate) async fn context_of(
     element: &Statement,
     context: &ExecContext,
 ) -> Result<ExecContext, SqlError> {
-    let (catalog, mut inner) = (context.open.catalog().await?, context.child(Rc::from([])));
+    let catalog = context.open.catalog().await?;
+    let mut inner = context.child(Rc::from([]));
     if let Some(role) = &create.owner {
         let owner = names::role(context, &catalog, role)?.oid;
         inner.derive(|security| security.with_owner(&catalog, owner));
     }
     let schema = create.name.as_ref().map_or(&inner.facts.user.name, |name| &name.text).clone();
     let name = match element {
-        Statement::CreateTable(own) => Some(&own.name),
-        Statement::CreateView(own) => Some(&own.name),
-        Statement::CreateSequence(own) => Some(&own.name),
-        Statement::CreateIndex(own) if !own.concurrently => Some(&own.table),
-        Statement::Object(own) => match &**own {
-            ObjectStatement::CreateTrigger(own) => Some(&own.table),
+        Statement::CreateTable(create_table) => Some(&create_table.name),
+        Statement::CreateView(create_view) => Some(&create_view.name),
+        Statement::CreateSequence(create_sequence) => Some(&create_sequence.name),
+        Statement::CreateIndex(create_index) if !create_index.concurrently => {
+            Some(&create_index.table)
+        }
+        Statement::Object(object_statement) => match &**object_statement {
+            ObjectStatement::CreateTrigger(create_trigger) => Some(&create_trigger.table),
             _ => None, // GRANT
         },
         other => {
@@ -79,7 +82,7 @@ pub(crate) async fn context_of(
     }
     // The table of an index or a trigger must be an element, too.
     if let (Statement::CreateIndex(_) | Statement::Object(_), Some(table)) =
-        (element, name.map(|own| &own.name().text))
+        (element, name.map(|object_name| &object_name.name().text))
         && catalog.relation(context.facts.database.oid, &[], Some(&schema), table).is_none()
     {
         return Err(SqlError::new(
@@ -93,8 +96,10 @@ pub(crate) async fn context_of(
 
 /// Creates the schema for the temporary objects of a session.
 pub(crate) async fn create_temporary(context: &ExecContext, name: &str) -> Result<(), SqlError> {
-    let (oid, database) = (context.new_number().await?, context.facts.database.oid);
-    let (name, owner) = (name.to_owned(), SUPERUSER_OID);
+    let oid = context.new_number().await?;
+    let database = context.facts.database.oid;
+    let name = name.to_owned();
+    let owner = SUPERUSER_OID;
     context.open.change_catalog()?;
     write(context, &SchemaDescriptor { oid, database, name, owner, exists: true }).await
 }
@@ -117,7 +122,8 @@ pub(crate) async fn lock(
     context: &ExecContext,
     name: &str,
 ) -> Result<Option<Rc<SchemaDescriptor>>, SqlError> {
-    let (open, database) = (&context.open, context.facts.database.oid);
+    let open = &context.open;
+    let database = context.facts.database.oid;
     open.change_catalog()?;
     let key = schema_key(database, name);
     rows::get(&open.txn, SystemTable::Schemas, key, Some(context.facts.wait)).await?;
@@ -129,7 +135,8 @@ pub(crate) async fn lock(
 
 /// Writes the descriptor of a schema whose name is locked.
 async fn write(context: &ExecContext, schema: &SchemaDescriptor) -> Result<(), SqlError> {
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
     rows::put(txn, SystemTable::Schemas, schema.key(), schema.encode(), wait).await?;
     context.open.catalog_changed();
     Ok(())
@@ -144,7 +151,8 @@ pub(crate) async fn remove(
         // Without a row, `public` would exist.
         return write(context, &SchemaDescriptor { exists: false, ..schema.clone() }).await;
     }
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
     rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
     Ok(())
 }
@@ -195,27 +203,33 @@ async fn move_objects(
     schema: &SchemaDescriptor,
     to: &str,
 ) -> Result<(), SqlError> {
-    let (database, from) = (schema.database, schema.name.as_str());
+    let database = schema.database;
+    let from = schema.name.as_str();
     let catalog = context.open.catalog().await?;
+
+    // Move the relations. Indexes move with their tables.
     for relation in catalog.relations(database).filter(|relation| relation.schema() == from) {
         let oid = relation.oid();
         if !matches!(relation, Relation::Index(..)) {
             names::set_schema(context, oid, to).await?;
         }
     }
-    for own in catalog.routines(database).filter(|own| own.schema == from) {
+
+    // Move the routines and the extensions.
+    for routine in catalog.routines(database).filter(|routine| routine.schema == from) {
         if let Some(locked) =
-            lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(own.oid).cloned())).await?
+            lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(routine.oid).cloned()))
+                .await?
         {
             let new = RoutineDescriptor { schema: to.to_owned(), ..(*locked.value).clone() };
             super::routine::replace(&locked, &new, context).await?;
         }
     }
-    for own in catalog.extensions(database).filter(|own| own.schema == from) {
+    for extension in catalog.extensions(database).filter(|extension| extension.schema == from) {
         let find = |catalog: &Catalog| {
             Ok(catalog
                 .extensions(database)
-                .find(|it| it.oid == own.oid && it.schema == from)
+                .find(|candidate| candidate.oid == extension.oid && candidate.schema == from)
                 .cloned())
         };
         if let Some(locked) = lock::bind(context, find).await? {
@@ -224,6 +238,8 @@ async fn move_objects(
             rows::replace(&context.open.txn, &locked, &new).await?;
         }
     }
+
+    // Move the types. Each gets a new row in the catalog.
     for known in catalog.types(database) {
         let definition = &known.descriptor.definition;
         if definition.schema == from {

@@ -54,7 +54,8 @@ pub(crate) async fn apply(
     is_new: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (mut resets_min, mut resets_max) = (is_new, is_new);
+    let mut resets_min = is_new;
+    let mut resets_max = is_new;
     if let Some(ty) = &options.ty {
         let ty = planned::data_type(ty, context).await?;
         if !matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8) {
@@ -72,6 +73,8 @@ pub(crate) async fn apply(
     }
     made.is_unlogged = options.is_unlogged.unwrap_or(made.is_unlogged);
     made.cycle = options.cycle.unwrap_or(made.cycle);
+
+    // Set the bounds. NO MAXVALUE and NO MINVALUE choose the default for the direction.
     let ascends = 0 < made.increment;
     match options.max {
         Some(Some(max)) => made.max = max,
@@ -85,6 +88,8 @@ pub(crate) async fn apply(
         None if resets_min => made.min = if ascends && is_new { 1 } else { least(&made.ty) },
         None => {}
     }
+
+    // Both bounds must fit the type.
     for (name, value) in [("MAXVALUE", made.max), ("MINVALUE", made.min)] {
         if value < least(&made.ty) || largest(&made.ty) < value {
             let ty = made.ty.base_name();
@@ -92,6 +97,8 @@ pub(crate) async fn apply(
             return Err(invalid(message));
         }
     }
+
+    // By default, a new sequence starts at the bound from which it moves away.
     let first = if ascends { made.min } else { made.max };
     made.start = options.start.unwrap_or(if is_new { first } else { made.start });
     made.cache = options.cache.unwrap_or(made.cache);
@@ -140,6 +147,8 @@ pub(crate) async fn change(
 ) -> Result<(), SqlError> {
     let mut new = (*locked.value).clone();
     apply(options, &mut new, false, context).await?;
+
+    // OWNED BY cannot move the sequence of an identity column.
     if let Some(owner) = &options.owned_by {
         let catalog = context.open.catalog().await?;
         if let Some(table) = identity_owner(&catalog, &new) {
@@ -154,6 +163,8 @@ pub(crate) async fn change(
     context.open.altered_sequence(new.oid);
     let new = Rc::new(new);
     rows::replace(&context.open.txn, locked, &*new).await?;
+
+    // RESTART without a value returns to the start value.
     if let Some(value) = options.restart {
         let value = value.unwrap_or(new.start);
         if value < new.min || new.max < value {

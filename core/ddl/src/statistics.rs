@@ -31,7 +31,8 @@ pub(crate) async fn run(
         let find = |catalog: &Catalog| {
             let found = match &statement.action {
                 StatisticsAction::Create(.., table) => Some(names::table(context, catalog, table)?),
-                _ => find(name, catalog, context).map(|own| Rc::clone(own.0)),
+                _ => find(name, catalog, context)
+                    .map(|table_and_object| Rc::clone(table_and_object.0)),
             };
             match (&found, &statement.action) {
                 (Some(table), StatisticsAction::Create(..)) => {
@@ -79,18 +80,23 @@ pub(crate) fn owned(
     catalog: &Catalog,
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
-    let Some((table, own)) = find(name, catalog, context) else {
+    let Some((table, statistics)) = find(name, catalog, context) else {
         return Err(SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
             format!("statistics object \"{name}\" does not exist"),
         ));
     };
-    permit::authorize_schema(context, catalog, &own.schema_in(table, catalog), privilege::USAGE)?;
-    let is_owner = match own.owner {
+    permit::authorize_schema(
+        context,
+        catalog,
+        &statistics.schema_in(table, catalog),
+        privilege::USAGE,
+    )?;
+    let is_owner = match statistics.owner {
         Some(role) => context.authority(catalog).reaches(role, Reach::Privileges),
         None => context.authorize(catalog, Operation::Own, table.oid).is_ok(),
     };
-    is_owner.then_some(own.oid).ok_or_else(|| {
+    is_owner.then_some(statistics.oid).ok_or_else(|| {
         context.denied(format!("must be owner of statistics object {}", name.name()))
     })
 }
@@ -112,8 +118,8 @@ async fn place(
     }
     Ok(catalog
         .schema(table.database, schema)
-        .filter(|own| own.name != table.schema)
-        .map(|own| own.oid))
+        .filter(|descriptor| descriptor.name != table.schema)
+        .map(|descriptor| descriptor.oid))
 }
 
 /// REASSIGN OWNED for the objects that have another owner than their table.
@@ -121,19 +127,20 @@ pub(crate) async fn reassign(from: &[u32], to: u32, context: &ExecContext) -> Re
     let catalog = context.open.catalog().await?;
     for (table, _) in catalog
         .statistics_objects(context.facts.database.oid)
-        .filter(|own| own.1.owner.is_some_and(|own| from.contains(&own)))
+        .filter(|statistics| statistics.1.owner.is_some_and(|owner| from.contains(&owner)))
     {
         let Some(locked) = lock::table(context, table.oid).await? else { continue };
         let mut change = TableChange::new(context, locked);
-        let owners = change.new.tuning.statistics.iter_mut().flat_map(|own| &mut own.owner);
-        owners.filter(|own| from.contains(own)).for_each(|own| *own = to);
+        let owners =
+            change.new.tuning.statistics.iter_mut().flat_map(|statistics| &mut statistics.owner);
+        owners.filter(|owner| from.contains(owner)).for_each(|owner| *owner = to);
         change.finish().await?;
     }
     Ok(())
 }
 
 fn position(table: &TableDescriptor, name: &str) -> Option<usize> {
-    table.tuning.statistics.iter().position(|own| own.name == name)
+    table.tuning.statistics.iter().position(|statistics| statistics.name == name)
 }
 
 async fn apply(
@@ -142,9 +149,13 @@ async fn apply(
     statement: &StatisticsStatement,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, text) = (context.open.catalog().await?, &name.name().text);
-    let found = find(name, &catalog, context)
-        .and_then(|(_, found)| table.tuning.statistics.iter().position(|own| own.oid == found.oid));
+    let catalog = context.open.catalog().await?;
+    let text = &name.name().text;
+
+    // Find the position of an existing object among the statistics of its table.
+    let found = find(name, &catalog, context).and_then(|(_, found)| {
+        table.tuning.statistics.iter().position(|statistics| statistics.oid == found.oid)
+    });
     match (&statement.action, found) {
         (StatisticsAction::Create(kinds, columns, _), _) => {
             let schema =
@@ -156,10 +167,11 @@ async fn apply(
                     }
                     other => other?,
                 };
-            let (count, (columns, expressions)) =
-                (columns.len(), keys(&Rc::new(table.clone()), columns, context)?);
+            let count = columns.len();
+            let (columns, expressions) = keys(&Rc::new(table.clone()), columns, context)?;
             let kinds = chosen_kinds(kinds, count)?;
-            let (oid, name) = (context.new_number().await?, text.clone());
+            let oid = context.new_number().await?;
+            let name = text.clone();
             table.tuning.statistics.push(StatisticsObject {
                 oid,
                 name,
@@ -176,6 +188,7 @@ async fn apply(
             table.tuning.statistics[at].target = super::tuning::statistics_target(*target, context)?
         }
         (StatisticsAction::Change(ObjectChange::Rename(to)), Some(at)) => {
+            // Check that the new name is free.
             place(
                 table,
                 &table.tuning.statistics[at].schema_in(table, &catalog),
@@ -187,8 +200,9 @@ async fn apply(
         }
         (StatisticsAction::Change(ObjectChange::Owner(to)), Some(at)) => {
             permit::authorize_owner(context, &catalog, to)?;
+            // No owner is stored if it is the owner of the table.
             table.tuning.statistics[at].owner =
-                Some(names::role(context, &catalog, to)?.oid).filter(|own| *own != table.owner);
+                Some(names::role(context, &catalog, to)?.oid).filter(|owner| *owner != table.owner);
         }
         (StatisticsAction::Change(ObjectChange::Schema(to)), Some(at)) => {
             if table.tuning.statistics[at].schema_in(table, &catalog) != to.text {
@@ -213,7 +227,11 @@ fn keys(
             format!("cannot have more than {COLUMNS_MAX} columns in statistics"),
         ));
     }
-    let (mut ids, mut expressions, mut seen) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut ids = BTreeSet::new();
+    let mut expressions = Vec::new();
+    let mut seen = Vec::new();
+
+    // Separate plain columns from other expressions. Neither may be repeated.
     for source in columns {
         let (stored, (bound, _)) =
             super::definition::resolve(source, StoredKind::Key(table), context)
@@ -233,6 +251,8 @@ fn keys(
         }
         seen.push(bound);
     }
+
+    // A single expression is enough, but a single column is not.
     if ids.len() < 2 && expressions.is_empty() {
         return Err(SqlError::new(
             sqlstate::INVALID_OBJECT_DEFINITION,
@@ -243,7 +263,7 @@ fn keys(
 }
 
 fn chosen_kinds(names: &[Name], keys: usize) -> Result<[bool; 3], SqlError> {
-    match names.iter().find(|name| STATISTICS_KINDS.iter().all(|own| own.0 != name.text)) {
+    match names.iter().find(|name| STATISTICS_KINDS.iter().all(|kind| kind.0 != name.text)) {
         Some(name) => Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
             format!("unrecognized statistics kind \"{name}\""),
@@ -254,7 +274,7 @@ fn chosen_kinds(names: &[Name], keys: usize) -> Result<[bool; 3], SqlError> {
             "when building statistics on a single expression, statistics kinds may not be specified",
         )),
         None => Ok(STATISTICS_KINDS
-            .map(|own| names.is_empty() || names.iter().any(|name| name.text == own.0))),
+            .map(|kind| names.is_empty() || names.iter().any(|name| name.text == kind.0))),
     }
 }
 
@@ -263,13 +283,14 @@ pub(crate) async fn name_copies(
     table: &mut TableDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    for own in std::mem::take(&mut table.tuning.statistics) {
+    for statistics in std::mem::take(&mut table.tuning.statistics) {
         let catalog = context.open.catalog().await?;
         let columns = Vec::from_iter(
-            own.columns
+            statistics
+                .columns
                 .iter()
                 .filter_map(|id| Some(&*table.column_by_id(*id)?.name))
-                .chain(own.expressions.iter().map(|_| "expr")),
+                .chain(statistics.expressions.iter().map(|_| "expr")),
         )
         .join("_");
         let is_taken = |name: &str| {
@@ -283,7 +304,7 @@ pub(crate) async fn name_copies(
             schema: None,
             owner: None,
             target: None,
-            ..own
+            ..statistics
         });
     }
     Ok(())
@@ -291,8 +312,10 @@ pub(crate) async fn name_copies(
 
 /// Returns the description of a statistics object in messages.
 pub(crate) fn shown(scope: CatalogScope<'_>, oid: u32) -> String {
-    let found = scope.catalog.statistics_objects(scope.database).find(|own| own.1.oid == oid);
-    let name =
-        found.map(|(table, own)| scope.qualified(&own.schema_in(table, scope.catalog), &own.name));
+    let found =
+        scope.catalog.statistics_objects(scope.database).find(|statistics| statistics.1.oid == oid);
+    let name = found.map(|(table, statistics)| {
+        scope.qualified(&statistics.schema_in(table, scope.catalog), &statistics.name)
+    });
     format!("statistics object {}", name.unwrap_or_default())
 }

@@ -49,10 +49,13 @@ pub(crate) async fn run(
     statement: &SubscriptionStatement,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, name) = (context.open.catalog().await?, &statement.name.text);
-    let old = catalog
-        .database(&context.facts.database.name)
-        .and_then(|own| own.subscriptions.iter().find(|own| own.name == *name));
+    let catalog = context.open.catalog().await?;
+    let name = &statement.name.text;
+    let old = catalog.database(&context.facts.database.name).and_then(|database| {
+        database.subscriptions.iter().find(|subscription| subscription.name == *name)
+    });
+
+    // Begin with a new subscription, or with a copy of the old one. DROP ends here.
     let mut new = match (&statement.action, old) {
         (Action::Create(_), Some(_)) => return Err(duplicate(name)),
         (Action::Create(_), None) => Subscription {
@@ -72,6 +75,8 @@ pub(crate) async fn run(
         (Action::Drop(_), Some(old)) => return remove(old, context).await,
         (_, Some(old)) => old.clone(),
     };
+
+    // Apply the action and the options.
     new.revision += 1;
     change(&mut new, statement, context)?;
     let steps = set_options(&mut new, statement)?;
@@ -87,6 +92,8 @@ pub(crate) async fn run(
     } else if steps.creates_slot {
         begin_irreversible("CREATE SUBSCRIPTION ... WITH (create_slot = true)", context)?;
     }
+
+    // Fetch the tables from the publisher, and create the slot there.
     if steps.refreshes {
         let mut link = Link::upstream(&context.services, &new, true).await?;
         refresh(&mut new, &mut link, steps.copies, context).await?;
@@ -96,6 +103,7 @@ pub(crate) async fn run(
             ))
             .await?;
             notice(context, format!("created replication slot \"{slot}\" on publisher"));
+            // The slot is not part of this transaction, so drop it if the subscription cannot be stored.
             let stored = store(old, Some(&new), context).await;
             if stored.is_err() {
                 // Ignore a failure. The notice has named the slot.
@@ -135,9 +143,12 @@ fn change(
     match &statement.action {
         Action::Create(text) | Action::Connection(text) => {
             let info = ConnectionInfo::parse(text)?;
+            // Without a host, the string can name only another database of this cluster.
             if info.get("host").is_none()
                 && (info.get("port").or(info.get("user")).is_some()
-                    || info.get("dbname").is_none_or(|own| own == context.facts.database.name))
+                    || info
+                        .get("dbname")
+                        .is_none_or(|database_name| database_name == context.facts.database.name))
             {
                 return Err(syntax("the connection string has no host")
                     .hint("For another database of this cluster, write only dbname."));
@@ -152,9 +163,11 @@ fn change(
         }
         _ => {} // has only publications or options
     }
+
+    // Add or remove the listed publications. At least one must remain.
     for Name { text, .. } in &statement.publications {
         match (new.publications.contains(text), statement.action == Action::Remove) {
-            (true, true) => new.publications.retain(|own| own != text),
+            (true, true) => new.publications.retain(|publication| publication != text),
             (false, false) if new.publications.len() < limit::PUBLICATIONS_MAX => {
                 new.publications.push(text.clone())
             }
@@ -201,21 +214,20 @@ fn set_options(
     new: &mut Subscription,
     SubscriptionStatement { action, options, .. }: &SubscriptionStatement,
 ) -> Result<Steps, SqlError> {
-    let (creates, lists) = (
-        matches!(action, Action::Create(_)),
-        matches!(action, Action::Set | Action::Add | Action::Remove),
-    );
-    let (sets, may_refresh) =
-        (creates || *action == Action::Options, creates || lists || *action == Action::Refresh);
-    let (mut refreshes, [mut enabled, mut creates_slot, mut copies]) = (may_refresh, [None; 3]);
+    // The action decides which options are allowed.
+    let creates = matches!(action, Action::Create(_));
+    let lists = matches!(action, Action::Set | Action::Add | Action::Remove);
+    let sets = creates || *action == Action::Options;
+    let may_refresh = creates || lists || *action == Action::Refresh;
+    let mut refreshes = may_refresh;
+    let [mut enabled, mut creates_slot, mut copies] = [None; 3];
     for (at, StorageOption { name, value }) in options.iter().enumerate() {
-        let (name, text) = (name.text.as_str(), value.as_deref().unwrap_or_default());
-        let (is_on, named) = (
-            flag(name, value.as_deref()),
-            Some(text).filter(|own| !own.eq_ignore_ascii_case("none")),
-        );
+        let name = name.text.as_str();
+        let text = value.as_deref().unwrap_or_default();
+        let is_on = flag(name, value.as_deref());
+        let named = Some(text).filter(|text| !text.eq_ignore_ascii_case("none"));
         match name {
-            _ if options[..at].iter().any(|own| own.name.text == name) => {
+            _ if options[..at].iter().any(|earlier_option| earlier_option.name.text == name) => {
                 return Err(syntax("conflicting or redundant options"));
             }
             "connect" if creates => refreshes = is_on?,
@@ -245,6 +257,8 @@ fn set_options(
         }
     }
     new.slot.as_deref().map_or(Ok(()), check_name)?;
+
+    // In CREATE, `enabled` and `create_slot` have the value of `connect` by default.
     if creates && !refreshes && [enabled, creates_slot, copies].contains(&Some(true)) {
         return Err(syntax("connect = false excludes enabled, create_slot and copy_data"));
     } else if creates {
@@ -266,17 +280,18 @@ async fn refresh(
 ) -> Result<(), SqlError> {
     let listed = literals(&new.publications);
     let found = link.rows::<2>(format!("SELECT pubname, current_setting('server_version_num')::int < 150000 FROM pg_publication WHERE pubname IN ({listed})")).await?;
-    if found.iter().any(|own| own[1] == "t") {
+    if found.iter().any(|row| row[1] == "t") {
         return Err(SqlError::unsupported("a publisher before PostgreSQL 15"));
     } else if let Some(name) =
-        new.publications.iter().find(|name| found.iter().all(|own| own[0] != **name))
+        new.publications.iter().find(|name| found.iter().all(|row| row[0] != **name))
     {
         return Err(SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
             format!("publication \"{name}\" does not exist on the publisher"),
         ));
     }
-    let (old, catalog) = (std::mem::take(&mut new.tables), context.catalog()?);
+    let old = std::mem::take(&mut new.tables);
+    let catalog = context.catalog()?;
     // A partition is omitted if another publication has one of its ancestors.
     let query = format!(
         "WITH t AS (SELECT DISTINCT schemaname, tablename, format('%I.%I', schemaname, tablename)::regclass AS id FROM pg_publication_tables WHERE pubname IN ({listed})) \
@@ -325,18 +340,21 @@ async fn store(
     if let Some(old) = old {
         all.remove(
             all.iter()
-                .position(|own| own == old)
+                .position(|subscription| subscription == old)
                 .ok_or(TxnError::Serialization("the subscription was changed"))?,
         );
-        let (services, name) = (&context.services, session_name(old));
+        let services = &context.services;
+        let name = session_name(old);
         services
             .all_sessions()
             .await
             .iter()
-            .filter(|own| own.application == name)
-            .for_each(|own| services.interrupt(own, true));
+            .filter(|session| session.application == name)
+            .for_each(|session| services.interrupt(session, true));
     }
-    if let Some(new) = new.filter(|new| all.iter().any(|own| own.name == new.name)) {
+    if let Some(new) =
+        new.filter(|new| all.iter().any(|subscription| subscription.name == new.name))
+    {
         return Err(duplicate(&new.name));
     } else if limit::SUBSCRIPTIONS_MAX <= all.len() {
         return Err(SqlError::new(
@@ -356,8 +374,8 @@ pub(crate) async fn reassign(from: &[u32], to: u32, context: &ExecContext) -> Re
     for old in catalog
         .database(&context.facts.database.name)
         .iter()
-        .flat_map(|own| &own.subscriptions)
-        .filter(|own| from.contains(&own.owner))
+        .flat_map(|database| &database.subscriptions)
+        .filter(|subscription| from.contains(&subscription.owner))
     {
         store(
             Some(old),
@@ -375,12 +393,12 @@ pub(crate) async fn reassign(from: &[u32], to: u32, context: &ExecContext) -> Re
 
 /// Fails with 55006 if a database has a subscription. Its DROP would leave a slot at the publisher.
 pub(crate) fn check_none(database: &DatabaseDescriptor) -> Result<(), SqlError> {
-    database.subscriptions.first().map_or(Ok(()), |own| {
+    database.subscriptions.first().map_or(Ok(()), |subscription| {
         Err(SqlError::new(
             sqlstate::OBJECT_IN_USE,
             format!(
                 "database \"{}\" is being used by subscription \"{}\"",
-                database.name, own.name
+                database.name, subscription.name
             ),
         ))
     })

@@ -34,18 +34,25 @@ pub(crate) async fn alter(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
-    let name = setting.map(|own| Settings::spelling(&own.name).to_ascii_lowercase());
-    let value = setting.and_then(|own| own.value.as_deref());
+    let name = setting.map(|setting| Settings::spelling(&setting.name).to_ascii_lowercase());
+    let value = setting.and_then(|setting| setting.value.as_deref());
     name.as_ref().map(|name| check(name, value, &catalog, context)).transpose()?;
     context.open.change_catalog()?;
     if let Some((name, value)) = name.clone().zip(value) {
-        let (role, value) = (DefaultSetting::SYSTEM, value.to_owned());
+        let role = DefaultSetting::SYSTEM;
+        let value = value.to_owned();
         let new = DefaultSetting { role, database: 0, name, value };
-        let (txn, wait) = (&context.open.txn, context.facts.wait);
+        let txn = &context.open.txn;
+        let wait = context.facts.wait;
         rows::put(txn, DefaultSetting::TABLE, new.key(), new.encode(), wait).await?;
     } else {
-        let is_named = |own: &DefaultSetting| name.as_ref().is_none_or(|name| *name == own.name);
-        remove_defaults(context, &catalog, |own| own.is_of_system() && is_named(own)).await?;
+        let is_named = |stored_setting: &DefaultSetting| {
+            name.as_ref().is_none_or(|name| *name == stored_setting.name)
+        };
+        remove_defaults(context, &catalog, |stored_setting| {
+            stored_setting.is_of_system() && is_named(stored_setting)
+        })
+        .await?;
     }
     context.open.catalog_changed();
     Ok(())
@@ -65,12 +72,16 @@ fn check(
     if OF_SESSIONS_ONLY.contains(&name) {
         return refused("Only a session or a transaction can set it.");
     }
-    if let Some((_, instead)) = REPLACED.iter().find(|(own, _)| *own == name) {
+    if let Some((_, instead)) = REPLACED.iter().find(|(replaced_name, _)| *replaced_name == name) {
         return refused(&format!("Use {instead} instead."));
     }
+
+    // A name without a dot is a setting of sessions.
     if !name.contains('.') {
         return Settings::new("").set_for_system(name, value);
     }
+
+    // Any other name is a configuration key. Check its new value together with the other overrides.
     let node = &context.services.config.node_services;
     if node.is_overridable(name) {
         let mut all = key_overrides(catalog);
@@ -79,6 +90,8 @@ fn check(
         let invalid = |why: String| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, why);
         return node.check_overrides(&all).map_err(invalid);
     }
+
+    // The key cannot be overridden. Choose the reason for the error.
     let needs_restart = context.services.server.borrow().key(name).map(|key| key.needs_restart);
     match needs_restart {
         _ if name.starts_with("security.") => {

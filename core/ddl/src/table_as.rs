@@ -53,8 +53,9 @@ pub async fn create_from(
 
 /// Returns the relations and columns that a query names. Those behind a view are read with the role of its owner.
 fn sources(planned: &Planned) -> Vec<(u32, i16)> {
-    let own = planned.needs.requirements.iter().filter(|needed| needed.role.is_none());
-    let read = own.filter_map(|needed| match needed.operation {
+    let caller_requirements =
+        planned.needs.requirements.iter().filter(|needed| needed.role.is_none());
+    let read = caller_requirements.filter_map(|needed| match needed.operation {
         Operation::AnyColumn(privilege::SELECT) => Some((needed.object, 0)),
         Operation::Column(privilege::SELECT, number) => Some((needed.object, number)),
         _ => None, // reads no rows
@@ -64,8 +65,9 @@ fn sources(planned: &Planned) -> Vec<(u32, i16)> {
 
 /// Removes the sources of a table that is dropped, if it has any.
 pub(crate) async fn remove_lineage(table: u32, context: &ExecContext) -> Result<(), SqlError> {
-    if let Some(own) = context.open.catalog().await?.lineage.get(&table) {
-        rows::remove(&context.open.txn, TableLineage::TABLE, own.key(), context.facts.wait).await?;
+    if let Some(lineage) = context.open.catalog().await?.lineage.get(&table) {
+        rows::remove(&context.open.txn, TableLineage::TABLE, lineage.key(), context.facts.wait)
+            .await?;
     }
     Ok(())
 }
@@ -123,6 +125,8 @@ async fn table(
     context: &ExecContext,
 ) -> Result<Option<u32>, SqlError> {
     let name = &create.name.name().text;
+
+    // Choose the schema, and check that the name is free in it.
     let temporary = temporary::action(&create.name, create.temporary);
     let schema = match temporary {
         Some(_) => temporary::schema_for(context, &create.name).await?,
@@ -146,6 +150,8 @@ async fn table(
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
     draft.table.tuning.is_unlogged = create.is_unlogged;
     super::tuning::set_parameters(&mut draft.table, &create.options)?;
+
+    // Create a column for each field of the query. Listed names replace those of the first fields.
     for (at, field) in fields.iter().enumerate() {
         let name = create.columns.get(at).map_or(&field.name, |name| &name.text).clone();
         if draft.table.ordinal(&name).is_some() {
@@ -168,6 +174,8 @@ async fn table(
         draft.table.columns.push(column);
     }
     let oid = draft.table.oid;
+
+    // Record the columns from which the rows come, and store the table.
     if !sources.is_empty() {
         rows::insert_described(&context.open.txn, &TableLineage { table: oid, sources }).await?;
     }

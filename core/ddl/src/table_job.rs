@@ -20,7 +20,7 @@ pub fn target(statement: &Statement) -> Option<(&ObjectName, Option<&Name>)> {
             [AlterTableAction::ValidateConstraint(name)] => Some((&alter.name, Some(name))),
             _ => None,
         },
-        Statement::Object(own) => match &**own {
+        Statement::Object(object_statement) => match &**object_statement {
             ObjectStatement::Refresh { name, with_data: true, concurrently: true } => {
                 Some((name, None))
             }
@@ -37,7 +37,10 @@ pub async fn record(
 ) -> Result<Option<(u32, TableJob)>, SqlError> {
     let Some((name, constraint)) = target(statement) else { return Ok(None) };
     let object = |table: &TableDescriptor| match constraint {
-        Some(name) => table.unvalidated().find(|(_, own)| *own == name.text).map(|(oid, _)| oid),
+        Some(name) => table
+            .unvalidated()
+            .find(|(_, constraint_name)| *constraint_name == name.text)
+            .map(|(oid, _)| oid),
         None => table.materialized.as_ref().map(|_| table.oid),
     };
     let find = |catalog: &Catalog| {

@@ -31,11 +31,12 @@ async fn find(
     context: &ExecContext,
 ) -> Result<Option<Rc<DatabaseDescriptor>>, SqlError> {
     let catalog = context.open.catalog().await?;
-    let (found, authority) = (catalog.database(name).cloned(), context.authority(&catalog));
+    let found = catalog.database(name).cloned();
+    let authority = context.authority(&catalog);
     if matches!(name, "template0" | "template1") {
         // In earlier versions any role with CREATEDB could take these names. Its objects must not reach the databases of others.
-        return Ok(found.filter(|own| {
-            own.is_template && Authority { role: own.owner, ..authority }.is_superuser()
+        return Ok(found.filter(|database| {
+            database.is_template && Authority { role: database.owner, ..authority }.is_superuser()
         }));
     }
     let Some(found) = found else {
@@ -90,10 +91,14 @@ pub(crate) async fn copy(
     new: DatabaseDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (txn, old) = (&context.open.txn, context.open.catalog().await?);
-    let (at, mut map) = (txn.read_timestamp(), Renumbering::new(&old, (template.oid, new.oid)));
+    let txn = &context.open.txn;
+    let old = context.open.catalog().await?;
+    let at = txn.read_timestamp();
+    let mut map = Renumbering::new(&old, (template.oid, new.oid));
     let mut tables =
-        Vec::from_iter(old.tables(template.oid).filter(|own| !is_temporary(&own.schema)));
+        Vec::from_iter(old.tables(template.oid).filter(|table| !is_temporary(&table.schema)));
+
+    // The template must have nothing that cannot be copied, and no table that is being changed.
     if !template.publications.is_empty() {
         map.refuse("a publication");
     }
@@ -104,11 +109,15 @@ pub(crate) async fn copy(
             return Err(is_changing(&template.name));
         }
     }
+
+    // Copy the definitions with new OIDs, and the large objects.
     database::insert(&new, context).await?;
     let catalog = copy_definitions(&mut map, context).await?;
     let mut inside = Box::new(context.child(Rc::from([])));
     inside.facts.database = Rc::new(new);
     copy_large_objects(template.oid, &mut map, &inside).await?;
+
+    // Claim the names of the relations, and copy the positions of the sequences.
     for relation in old.relations(template.oid) {
         context.tick(LOOKUP_ROWS).await;
         let Some(oid) = map.number(relation.oid()) else { continue };
@@ -125,9 +134,11 @@ pub(crate) async fn copy(
     }
     // A routine in an index may read other tables.
     tables.sort_by_cached_key(|table| {
-        let mut texts = table.indexes.iter().flat_map(|own| own.options.stored());
-        (texts.any(|own| own.uses().any(|oid| old.routine(oid).is_some())), table.oid)
+        let mut texts = table.indexes.iter().flat_map(|index| index.options.stored());
+        (texts.any(|text| text.uses().any(|oid| old.routine(oid).is_some())), table.oid)
     });
+
+    // Copy the rows of each table as its owner.
     for from in tables {
         let to = map.number(from.oid).and_then(|oid| catalog.table_by_oid(oid));
         let to =
@@ -139,6 +150,8 @@ pub(crate) async fn copy(
         }
     }
     check_plain_oids(template.oid, &mut map, context).await?;
+
+    // Keep the roles that the copies refer to from being dropped.
     let roles = map.roles.iter().filter(|oid| old.security.roles.get(*oid).is_some());
     context.named_objects.borrow_mut().extend(roles);
     // A session may have entered the template meanwhile.
@@ -149,16 +162,23 @@ pub(crate) async fn copy(
 }
 
 fn has_job(table: &TableDescriptor) -> bool {
-    let mut builds = table.indexes.iter().filter_map(|own| own.options.build);
+    let mut builds = table.indexes.iter().filter_map(|index| index.options.build);
     table.open_jobs().any(|(job, _)| !job.attempts.is_abandoned)
-        || builds.any(|own| own.phase != BuildPhase::Failed)
+        || builds.any(|build| build.phase != BuildPhase::Failed)
 }
 
 /// Fails with 0A000 unless each row can stay in the copy of its partition.
 fn check_partitioning(table: &TableDescriptor, map: &mut Renumbering<'_>) -> Result<(), SqlError> {
-    let Some(own) = &table.partitioning else { return Ok(()) };
-    let columns = own.key.ordinals(table).filter_map(|at| table.columns.get(at)).map(|own| &own.ty);
-    if columns.chain(own.key.options.expressions.iter().map(|own| &own.1)).any(contains_oids) {
+    let Some(partitioning) = &table.partitioning else { return Ok(()) };
+    let columns = partitioning
+        .key
+        .ordinals(table)
+        .filter_map(|at| table.columns.get(at))
+        .map(|column| &column.ty);
+    if columns
+        .chain(partitioning.key.options.expressions.iter().map(|expression| &expression.1))
+        .any(contains_oids)
+    {
         map.refuse("OIDs in a partition key");
     }
     map.check()
@@ -169,7 +189,8 @@ async fn copy_definitions(
     map: &mut Renumbering<'_>,
     context: &ExecContext,
 ) -> Result<Rc<Catalog>, SqlError> {
-    let (mut objects, mut numbers) = (Vec::new(), BTreeSet::new());
+    let mut objects = Vec::new();
+    let mut numbers = BTreeSet::new();
     for table in Renumbering::tables() {
         for object in map.objects(table) {
             context.tick(LOOKUP_ROWS).await;
@@ -198,17 +219,17 @@ async fn copy_rows(
     map: &mut Renumbering<'_>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let [source, target] = tables.map(|own| Rc::new(TableAccess::new(Rc::clone(own))));
+    let [source, target] = tables.map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     let columns = target.descriptor.columns.iter().enumerate();
-    let with_oids = Vec::from_iter(columns.filter(|(_, own)| contains_oids(&own.ty)));
-    let (mut rows, mut writer) =
-        (Rows::new(&source), TableWriter::new(context, Rc::clone(&target)));
+    let with_oids = Vec::from_iter(columns.filter(|(_, column)| contains_oids(&column.ty)));
+    let mut rows = Rows::new(&source);
+    let mut writer = TableWriter::new(context, Rc::clone(&target));
     let held = context.memory_bytes();
     while let Some(batch) = rows.next(context).await? {
         for found in batch {
             // A stored row contains no number of a type.
             let mut row = target.decode(&found.row)?;
-            with_oids.iter().for_each(|(at, own)| map.value(&mut row[*at], &own.ty));
+            with_oids.iter().for_each(|(at, column)| map.value(&mut row[*at], &column.ty));
             writer.insert_unchecked(&row).await?;
         }
         map.check()?;
@@ -224,7 +245,8 @@ async fn copy_large_objects(
     map: &mut Renumbering<'_>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (txn, database) = (&context.open.txn, context.facts.database.oid);
+    let txn = &context.open.txn;
+    let database = context.facts.database.oid;
     for table in LARGE_OBJECT_TABLES {
         let mut scan = LargeObjectScan::new(table, &[template]);
         while let Some(batch) = scan.next(txn, CommandNumber::NEWEST).await? {

@@ -31,11 +31,12 @@ pub(crate) async fn schema_for(
     context: &ExecContext,
     name: &ObjectName,
 ) -> Result<String, SqlError> {
-    let (temporary, database) = (&context.facts.temporary, context.facts.database.oid);
+    let temporary = &context.facts.temporary;
+    let database = context.facts.database.oid;
     context.authorize_temporary()?;
-    let own = temporary.schema();
+    let session_schema = temporary.schema();
     if let Some(schema) = name.schema().filter(|schema| schema.text != PG_TEMP)
-        && schema.text != own
+        && schema.text != session_schema
     {
         let message = "cannot create temporary relation in non-temporary schema";
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
@@ -47,13 +48,13 @@ pub(crate) async fn schema_for(
     )?;
     if !temporary.in_use() {
         // A session that was not ended properly may have had the same process number.
-        clear_schema(context, &own).await?;
+        clear_schema(context, &session_schema).await?;
     }
-    if !context.open.catalog().await?.has_schema(database, &own) {
-        schema::create_temporary(context, &own).await?;
+    if !context.open.catalog().await?.has_schema(database, &session_schema) {
+        schema::create_temporary(context, &session_schema).await?;
     }
     temporary.begin();
-    Ok(own)
+    Ok(session_schema)
 }
 
 /// Removes a schema with all its objects, if it exists.

@@ -34,8 +34,8 @@ fn undefined(kind: &str, name: &ObjectName) -> SqlError {
 fn named(ty: u32, name: &ObjectName, context: &ExecContext) -> Result<u32, SqlError> {
     let catalog = context.catalog()?;
     let oid = scope(context, &catalog).search_object(ty, name)?;
-    if let Some(own) = catalog.routine(oid) {
-        permit::authorize_schema(context, &catalog, &own.schema, privilege::USAGE)?;
+    if let Some(routine) = catalog.routine(oid) {
+        permit::authorize_schema(context, &catalog, &routine.schema, privilege::USAGE)?;
     }
     Ok(oid)
 }
@@ -44,7 +44,9 @@ pub(crate) fn configuration(
     options: &[LinguisticOption],
     context: &ExecContext,
 ) -> Result<RoutineForm, SqlError> {
-    if let Some((key, _)) = options.iter().find(|own| !matches!(&*own.0.text, "parser" | "copy")) {
+    if let Some((key, _)) =
+        options.iter().find(|option| !matches!(&*option.0.text, "parser" | "copy"))
+    {
         return Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
             format!("text search configuration parameter \"{key}\" not recognized"),
@@ -80,11 +82,11 @@ pub(crate) fn dictionary(
     }
     let (template, _) = TEMPLATES
         .into_iter()
-        .find(|own| scope.is_built_in(name, *own))
+        .find(|template| scope.is_built_in(name, *template))
         .ok_or_else(|| undefined("template", name))?;
-    let others = options.iter().filter(|own| own.0.text != "template");
-    let all = Vec::from_iter(others.map(|(key, own)| {
-        (key.text.clone(), own.as_ref().map_or("true".to_owned(), ObjectName::to_string))
+    let others = options.iter().filter(|option| option.0.text != "template");
+    let all = Vec::from_iter(others.map(|(key, value)| {
+        (key.text.clone(), value.as_ref().map_or("true".to_owned(), ObjectName::to_string))
     }));
     TextDictionary::new(0, template, &all).map(|_| RoutineForm::Dictionary(template, all))
 }
@@ -104,8 +106,8 @@ pub(crate) async fn alter(
         }
         (RoutineForm::Dictionary(template, all), LinguisticAction::Options(options)) => {
             for (key, given) in options {
-                all.retain(|own| own.0 != key.text);
-                all.extend(given.iter().map(|own| (key.text.clone(), own.to_string())));
+                all.retain(|option| option.0 != key.text);
+                all.extend(given.iter().map(|value| (key.text.clone(), value.to_string())));
                 TextDictionary::new(0, *template, all)?;
             }
         }
@@ -120,20 +122,24 @@ pub(crate) async fn alter(
 }
 
 /// Fails with 55006 if stored keys contain results of an object. Writers find their entries by computing them again.
-async fn check_unindexed(own: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    let (mut open, mut seen) = (vec![own.oid], std::collections::BTreeSet::new());
+async fn check_unindexed(
+    object: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let mut open = vec![object.oid];
+    let mut seen = std::collections::BTreeSet::new();
     while let Some(oid) = open.pop() {
         super::drop::exclude_references(context, &[oid]).await?;
         lock::see_dependents(context).await?;
         let catalog = context.open.catalog().await?;
-        for user in depend::users(&catalog, own.database, oid) {
+        for user in depend::users(&catalog, object.database, oid) {
             match user {
                 Object::Routine(oid) if seen.insert(oid) => open.push(oid),
                 Object::Part(_, oid) if catalog.relation_by_oid(oid).is_some() => {
                     let message = format!(
                         "cannot alter {} \"{}\" because {} uses it",
-                        own.kind(),
-                        own.name,
+                        object.kind(),
+                        object.name,
                         depend::describe(context, &catalog, user)
                     );
                     return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message)
@@ -152,16 +158,20 @@ fn change_mapping(
     how: &MappingChange,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    if let Some(name) = classes.iter().find(|name| CLASSES.iter().all(|own| own[0] != name.text)) {
+    if let Some(name) =
+        classes.iter().find(|name| CLASSES.iter().all(|class| class[0] != name.text))
+    {
         return Err(SqlError::new(
             sqlstate::INVALID_PARAMETER_VALUE,
             format!("token type \"{name}\" does not exist"),
         ));
     }
     let find = |name: &ObjectName| named(REGDICTIONARY, name, context);
+
+    // Change the mapping of each listed token type, or of all types without a list.
     for (class, [alias, _]) in (1..)
         .zip(CLASSES)
-        .filter(|(_, own)| classes.is_empty() || classes.iter().any(|name| name.text == own[0]))
+        .filter(|(_, class)| classes.is_empty() || classes.iter().any(|name| name.text == class[0]))
     {
         let problem = |what: &str| format!("mapping for token type \"{alias}\" {what}");
         match how {
@@ -180,12 +190,13 @@ fn change_mapping(
                 drop(all.insert(class, names.iter().map(find).collect::<Result<_, _>>()?))
             }
             MappingChange::Replace(old, new) => {
-                let (old, new) = (find(old)?, find(new)?);
+                let old = find(old)?;
+                let new = find(new)?;
                 all.get_mut(&class)
                     .into_iter()
                     .flatten()
-                    .filter(|own| **own == old)
-                    .for_each(|own| *own = new);
+                    .filter(|dictionary| **dictionary == old)
+                    .for_each(|dictionary| *dictionary = new);
             }
             MappingChange::Drop(_) if all.remove(&class).is_some() => {}
             MappingChange::Drop(true) => {

@@ -19,12 +19,17 @@ pub(crate) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
         let message = "TRUNCATE FOR EACH ROW triggers are not supported";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
+
+    // Lock the table, and check the clauses and the function.
     let mut change = TableChange::new(context, lock::named_table(context, &create.table).await?);
     super::trigger_rules::check(create, &change.new)?;
     let Some(function) = function(&create.function, context).await? else { return Ok(()) };
+
+    // The trigger depends on the columns of UPDATE OF and on those of its condition.
     let id = |name: &Name| change.ordinal(&name.text).map(|at| change.new.columns[at].id);
     let columns = create.columns.iter().map(id).collect::<Result<Vec<_>, _>>()?;
-    let (mut uses, mut condition) = (columns.clone(), None);
+    let mut uses = columns.clone();
+    let mut condition = None;
     if let Some(source) = &create.condition {
         context.open.catalog().await?;
         let (stored, _) =
@@ -32,9 +37,12 @@ pub(crate) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
         uses.extend(stored.columns());
         condition = Some(stored);
     }
-    let (oid, name, arguments) =
-        (context.new_number().await?, create.name.text.clone(), create.arguments.clone());
+    let oid = context.new_number().await?;
+    let name = create.name.text.clone();
+    let arguments = create.arguments.clone();
     let mut clauses = create.clauses.clone();
+
+    // Resolve the table in FROM, and keep it from being dropped.
     if let Some(name) = &create.referenced {
         clauses.referenced =
             Some(names::table(context, &*context.open.catalog().await?, name)?.oid);
@@ -62,7 +70,8 @@ pub(crate) async fn function(
     context: &ExecContext,
 ) -> Result<Option<u32>, SqlError> {
     if name.schema().is_none_or(|schema| schema.text == "pg_catalog")
-        && let Some((oid, _)) = TRIGGER_FUNCTIONS.into_iter().find(|own| own.1 == name.name().text)
+        && let Some((oid, _)) =
+            TRIGGER_FUNCTIONS.into_iter().find(|built_in| built_in.1 == name.name().text)
     {
         return Ok(Some(oid));
     }
@@ -74,13 +83,13 @@ pub(crate) async fn function(
     let found =
         lock::bind(context, |catalog: &Catalog| routine::find(&wanted, context, catalog).map(Some))
             .await?;
-    if found.as_ref().is_some_and(|own| own.value.returns != DataType::Trigger) {
+    if found.as_ref().is_some_and(|locked| locked.value.returns != DataType::Trigger) {
         return Err(SqlError::new(
             sqlstate::INVALID_OBJECT_DEFINITION,
             format!("function {name} must return type trigger"),
         ));
     }
-    Ok(found.map(|own| own.value.oid))
+    Ok(found.map(|locked| locked.value.oid))
 }
 
 /// ALTER TRIGGER … RENAME.
@@ -92,13 +101,13 @@ pub(crate) async fn rename(
 ) -> Result<(), SqlError> {
     let mut change = TableChange::new(context, lock::named_table(context, table).await?);
     let at = find(&change.new, name)?;
-    let own = change.new.triggers.remove(at);
-    if change.new.original_of(own.oid).is_some() {
+    let trigger = change.new.triggers.remove(at);
+    if change.new.original_of(trigger.oid).is_some() {
         let message = format!("cannot rename trigger \"{name}\" on table \"{}\"", change.new.name);
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
             .hint("Rename the trigger on the partitioned table instead."));
     }
-    add(&mut change.new, TriggerDescriptor { name: to.text.clone(), ..own }, false)?;
+    add(&mut change.new, TriggerDescriptor { name: to.text.clone(), ..trigger }, false)?;
     change.finish().await
 }
 
@@ -124,7 +133,7 @@ pub(crate) fn add(
 
 /// Returns the position of a trigger among those of its table.
 pub(crate) fn find(table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
-    table.triggers.iter().position(|own| own.name == name.text).ok_or_else(|| {
+    table.triggers.iter().position(|trigger| trigger.name == name.text).ok_or_else(|| {
         SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
             format!("trigger \"{name}\" for table \"{}\" does not exist", table.name),
@@ -156,13 +165,13 @@ pub(crate) async fn drop(
             true,
         ),
         at => {
-            let own = change.new.triggers.remove(at?);
-            if change.new.original_of(own.oid).is_some()
+            let trigger = change.new.triggers.remove(at?);
+            if change.new.original_of(trigger.oid).is_some()
                 && let Some(parent) = context.open.catalog().await?.parent_of(&change.new)
             {
-                let [own, original] = [&change.new.name, &parent.name]
+                let [copy, original] = [&change.new.name, &parent.name]
                     .map(|table| format!("trigger {name} on table {table}"));
-                let message = format!("cannot drop {own} because {original} requires it");
+                let message = format!("cannot drop {copy} because {original} requires it");
                 return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
                     .hint(format!("You can drop {original} instead.")));
             }
@@ -177,15 +186,17 @@ pub(crate) async fn enable(
     choice: &TriggerChoice,
     mode: char,
 ) -> Result<(), SqlError> {
-    let (context, table) = (change.context, &mut change.new);
+    let context = change.context;
+    let table = &mut change.new;
     if *choice == TriggerChoice::All {
         let catalog = context.open.catalog().await?;
         let mut related = catalog
             .partition_tree(&change.old.value)
-            .map(|own| &**own)
+            .map(|partition| &**partition)
             .chain(catalog.ancestors(&change.old.value));
-        let has_keys = related
-            .any(|own| !own.foreign_keys.is_empty() || !catalog.references_to(own.oid).is_empty());
+        let has_keys = related.any(|table| {
+            !table.foreign_keys.is_empty() || !catalog.references_to(table.oid).is_empty()
+        });
         if has_keys && !context.authority(&catalog).is_superuser() {
             return Err(context
                 .denied("permission denied: the triggers of foreign keys are system triggers"));
@@ -197,11 +208,12 @@ pub(crate) async fn enable(
         TriggerChoice::User | TriggerChoice::All => 0..table.triggers.len(),
     };
     let is_partitioned = table.routing().is_some();
-    for own in &mut table.triggers[chosen] {
-        if is_partitioned && own.kind.has(TriggerKind::ROW) {
-            change.recursion.switched.push(own.name.clone());
+    for trigger in &mut table.triggers[chosen] {
+        if is_partitioned && trigger.kind.has(TriggerKind::ROW) {
+            change.recursion.switched.push(trigger.name.clone());
         }
-        (own.enabled, own.clauses.mode) = (mode != 'D', matches!(mode, 'R' | 'A').then_some(mode));
+        (trigger.enabled, trigger.clauses.mode) =
+            (mode != 'D', matches!(mode, 'R' | 'A').then_some(mode));
     }
     Ok(())
 }
@@ -233,8 +245,9 @@ pub(crate) fn admits_old_writers(
 ) -> bool {
     let is_checked_by_others = || {
         let committed = context.services.catalog.at(context.open.txn.catalog_version());
-        committed
-            .is_some_and(|all| all.table_by_oid(old.oid).is_some_and(|own| !own.skips_references))
+        committed.is_some_and(|all| {
+            all.table_by_oid(old.oid).is_some_and(|table| !table.skips_references)
+        })
     };
     old.skips_references != new.skips_references
         && (new.skips_references || is_checked_by_others())

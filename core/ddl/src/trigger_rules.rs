@@ -22,6 +22,8 @@ pub(crate) fn check(create: &CreateTrigger, table: &TableDescriptor) -> Result<(
     if create.clauses.is_constraint && create.or_replace {
         return Err(SqlError::unsupported("CREATE OR REPLACE CONSTRAINT TRIGGER"));
     }
+
+    // UPDATE OF can name each column only once.
     let mut names = std::collections::BTreeSet::new();
     if let Some(name) = create.columns.iter().find(|name| !names.insert(&name.text)) {
         return Err(SqlError::new(
@@ -29,7 +31,9 @@ pub(crate) fn check(create: &CreateTrigger, table: &TableDescriptor) -> Result<(
             format!("column \"{name}\" specified more than once"),
         ));
     }
-    for names in create.condition.iter().flat_map(|own| own.expr.column_references()) {
+
+    // WHEN can refer only to the row versions that the event has.
+    for names in create.condition.iter().flat_map(|condition| condition.expr.column_references()) {
         let message = match names[0].text.as_str() {
             "old" | "new" if !has(TriggerKind::ROW) => {
                 "statement trigger's WHEN condition cannot reference column values"
@@ -60,12 +64,12 @@ fn check_early(column: Option<&Name>, table: &TableDescriptor) -> Result<(), Sql
             format!("BEFORE trigger's WHEN condition cannot reference NEW {kind} columns");
         SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
     };
-    let mut computed = table.columns.iter().filter(|own| own.is_computed());
+    let mut computed = table.columns.iter().filter(|table_column| table_column.is_computed());
     let detail = match column {
         Some(name) if super::merge_columns::check_name(&name.text).is_err() => {
             return Err(error("system"));
         }
-        Some(name) if computed.any(|own| own.name == name.text) => {
+        Some(name) if computed.any(|computed_column| computed_column.name == name.text) => {
             format!("Column \"{name}\" is a generated column.")
         }
         None if computed.next().is_some() => {
@@ -77,11 +81,11 @@ fn check_early(column: Option<&Name>, table: &TableDescriptor) -> Result<(), Sql
 }
 
 fn check_transitions(create: &CreateTrigger, table: &TableDescriptor) -> Result<(), SqlError> {
-    let (has, invalid, refused) = (
-        |bit| create.kind.has(bit),
-        sqlstate::INVALID_OBJECT_DEFINITION,
-        sqlstate::FEATURE_NOT_SUPPORTED,
-    );
+    let has = |bit| create.kind.has(bit);
+    let invalid = sqlstate::INVALID_OBJECT_DEFINITION;
+    let refused = sqlstate::FEATURE_NOT_SUPPORTED;
+
+    // Transition tables need an AFTER trigger with one event and no column list.
     let (state, message) = match &create.clauses.tables {
         [None, None] => return Ok(()),
         _ if has(TriggerKind::ROW) && table.partitioning.is_some() => {
@@ -128,17 +132,18 @@ fn check_transitions(create: &CreateTrigger, table: &TableDescriptor) -> Result<
 
 /// Fails with 0A000 if a new partition or child has a row trigger with transition tables.
 pub(crate) fn check_child(table: &TableDescriptor) -> Result<(), SqlError> {
-    let found = table
-        .triggers
-        .iter()
-        .find(|own| own.kind.has(TriggerKind::ROW) && own.clauses.tables != [None, None]);
-    let Some(own) = found else { return Ok(()) };
+    let found = table.triggers.iter().find(|trigger| {
+        trigger.kind.has(TriggerKind::ROW) && trigger.clauses.tables != [None, None]
+    });
+    let Some(trigger) = found else { return Ok(()) };
     let (kind, place) = match table.inheritance.parents.is_empty() {
         true => ("a partition", "on partitions"),
         false => ("an inheritance child", "in inheritance hierarchies"),
     };
-    let message =
-        format!("trigger \"{}\" prevents table \"{}\" from becoming {kind}", own.name, table.name);
+    let message = format!(
+        "trigger \"{}\" prevents table \"{}\" from becoming {kind}",
+        trigger.name, table.name
+    );
     Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
         .detail(format!("ROW triggers with transition tables are not supported {place}.")))
 }

@@ -42,11 +42,11 @@ pub(crate) async fn truncate(
         }
         let catalog = context.open.catalog().await?;
         let below = catalog.descendants(&locked.value, &context.facts.search_path());
-        for own in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
-            context.check_session(&catalog, own.oid)?;
-            check_no_cursor(context, own, "TRUNCATE")?;
-            if !all.contains(&own.oid) {
-                all.push(own.oid);
+        for member in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
+            context.check_session(&catalog, member.oid)?;
+            check_no_cursor(context, member, "TRUNCATE")?;
+            if !all.contains(&member.oid) {
+                all.push(member.oid);
             }
         }
     }
@@ -113,7 +113,7 @@ pub(crate) async fn empty(
         );
         alter::replace(context, locked, &new).await?;
     }
-    Ok(all.into_iter().map(|own| own.value).collect())
+    Ok(all.into_iter().map(|locked| locked.value).collect())
 }
 
 async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), SqlError> {
@@ -145,13 +145,16 @@ async fn add_referring(
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     let mut at = 0;
+
+    // The list grows during the loop, so tables that refer to an added one are found too.
     while let Some(oid) = all.get(at).copied() {
         at += 1;
+        // A foreign key to a partitioned table also refers to each of its partitions.
         for (other, key) in catalog
             .table_by_oid(oid)
             .into_iter()
-            .flat_map(|own| catalog.ancestors(own))
-            .flat_map(|own| catalog.references_to(own.oid))
+            .flat_map(|table| catalog.ancestors(table))
+            .flat_map(|ancestor| catalog.references_to(ancestor.oid))
         {
             if all.contains(&other.oid) {
                 continue;
@@ -167,13 +170,14 @@ async fn add_referring(
                         other.name
                     )));
             }
+            // Add the referring table with its partitions.
             context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
-            for own in catalog.partition_tree(other) {
-                if !all.contains(&own.oid) {
-                    let message = format!("truncate cascades to table \"{}\"", own.name);
+            for partition in catalog.partition_tree(other) {
+                if !all.contains(&partition.oid) {
+                    let message = format!("truncate cascades to table \"{}\"", partition.name);
                     context
                         .notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
-                    all.push(own.oid);
+                    all.push(partition.oid);
                 }
             }
         }

@@ -59,10 +59,14 @@ pub(crate) fn set_column(
     setting: &ColumnSetting,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (own, ty, (_, storage, usual)) =
-        (&mut column.tuning, column.ty.base_name(), layout(&column.ty));
+    // A storage or a collation that equals the default of the type is not stored.
+    let tuning = &mut column.tuning;
+    let ty = column.ty.base_name();
+    let (_, storage, usual) = layout(&column.ty);
     match setting {
-        ColumnSetting::Statistics(target) => own.statistics = statistics_target(*target, context)?,
+        ColumnSetting::Statistics(target) => {
+            tuning.statistics = statistics_target(*target, context)?
+        }
         ColumnSetting::Storage(name) => {
             let letter = match name.text.as_str() {
                 "plain" => 'p',
@@ -74,10 +78,10 @@ pub(crate) fn set_column(
             if storage == "p" && letter != 'p' {
                 return Err(refused(format!("column data type {ty} can only have storage PLAIN")));
             }
-            own.storage = (!storage.starts_with(letter)).then_some(letter);
+            tuning.storage = (!storage.starts_with(letter)).then_some(letter);
         }
         ColumnSetting::Compression(name) => {
-            own.compression = match name.text.as_str() {
+            tuning.compression = match name.text.as_str() {
                 "default" => None,
                 _ if storage == "p" => {
                     return Err(refused(format!(
@@ -89,11 +93,11 @@ pub(crate) fn set_column(
             }
         }
         ColumnSetting::Collation(name) => {
-            own.collation = Some(super::collation::named(name, &column.ty, context)?)
+            tuning.collation = Some(super::collation::named(name, &column.ty, context)?)
                 .filter(|oid| *oid != usual)
         }
-        ColumnSetting::Set(options) => parameters::set(&mut own.parameters, "column", options)?,
-        ColumnSetting::Reset(options) => parameters::reset(&mut own.parameters, options)?,
+        ColumnSetting::Set(options) => parameters::set(&mut tuning.parameters, "column", options)?,
+        ColumnSetting::Reset(options) => parameters::reset(&mut tuning.parameters, options)?,
     }
     Ok(())
 }
@@ -104,8 +108,8 @@ pub(crate) fn retype(
     collation: Option<&ObjectName>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let own = &mut column.tuning;
-    (own.collation, own.storage, own.compression) =
+    let tuning = &mut column.tuning;
+    (tuning.collation, tuning.storage, tuning.compression) =
         (context.catalog()?.domain_collation(column.rules.domain), None, None);
     collation
         .map_or(Ok(()), |name| set_column(column, &ColumnSetting::Collation(name.clone()), context))
@@ -157,7 +161,7 @@ fn check_logging(
         true => (
             "unlogged",
             "logged",
-            catalog.references_to(table.oid).iter().map(|own| &own.0).collect(),
+            catalog.references_to(table.oid).iter().map(|reference| &reference.0).collect(),
         ),
         false => (
             "logged",
@@ -166,10 +170,9 @@ fn check_logging(
         ),
     };
     let name = &table.name;
-    let message = match others
-        .iter()
-        .find(|own| own.oid != table.oid && own.tuning.is_unlogged != is_unlogged)
-    {
+    let message = match others.iter().find(|related_table| {
+        related_table.oid != table.oid && related_table.tuning.is_unlogged != is_unlogged
+    }) {
         _ if is_temporary(&table.schema) => {
             format!("cannot change logged status of table \"{name}\" because it is temporary")
         }
@@ -187,7 +190,7 @@ fn named_index<'a>(
     name: &Name,
     catalog: &Catalog,
 ) -> Result<&'a IndexDescriptor, SqlError> {
-    table.indexes.iter().find(|own| own.name == name.text).ok_or_else(|| {
+    table.indexes.iter().find(|index| index.name == name.text).ok_or_else(|| {
         match catalog.relation(table.database, &[], Some(&table.schema), &name.text) {
             Some(_) => SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
@@ -230,7 +233,7 @@ fn identifying_index(
         (index.declared_expressions(table).next().is_some(), "expression"),
         (index.options.predicate.is_some(), "partial"),
     ];
-    if let Some((_, kind)) = kinds.into_iter().find(|own| own.0) {
+    if let Some((_, kind)) = kinds.into_iter().find(|candidate| candidate.0) {
         let state = if index.is_key() {
             sqlstate::FEATURE_NOT_SUPPORTED
         } else {
@@ -242,7 +245,7 @@ fn identifying_index(
         ));
     }
     let mut columns = index.declared_keys(table).map(|key| &table.columns[usize::from(key)]);
-    let Some(column) = columns.find(|own| own.nullable) else { return Ok(index.oid) };
+    let Some(column) = columns.find(|column| column.nullable) else { return Ok(index.oid) };
     let message = format!(
         "index \"{name}\" cannot be used as replica identity because column \"{}\" is nullable",
         column.name
@@ -278,7 +281,11 @@ async fn mark_clustered(
     if let Some(index) = index {
         let oid = ordered_index(table, index, &*context.open.catalog().await?)?;
         table.tuning.clustered = table.partitioning.is_none().then_some(oid);
-    } else if table.indexes.iter().all(|own| Some(own.oid) != table.tuning.clustered) {
+    } else if table
+        .indexes
+        .iter()
+        .all(|table_index| Some(table_index.oid) != table.tuning.clustered)
+    {
         return Err(SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
             format!("there is no previously clustered index for table \"{}\"", table.name),
@@ -293,6 +300,7 @@ pub(crate) async fn alter_index(
     oid: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // An index is part of its table's descriptor, so lock the table.
     let find = |catalog: &Catalog| {
         Ok(match catalog.relation_by_oid(oid) {
             Some(Relation::Index(table, _)) => Some(Rc::clone(table)),
@@ -301,16 +309,18 @@ pub(crate) async fn alter_index(
     };
     let locked = lock::bind(context, find).await?.ok_or_else(|| names::undefined(&alter.name))?;
     let mut change = TableChange::new(context, locked);
-    for index in change.new.indexes.iter_mut().filter(|own| own.oid == oid) {
-        let (name, own, method) =
-            (&index.name, &mut index.options.tuning, index.options.method.as_deref());
+    for index in change.new.indexes.iter_mut().filter(|index| index.oid == oid) {
+        let name = &index.name;
+        let tuning = &mut index.options.tuning;
+        let method = index.options.method.as_deref();
         for action in &alter.actions {
+            // Only the storage parameters, and the statistics targets of expression keys, can change.
             match action {
                 AlterTableAction::Options(options) => {
-                    parameters::set(&mut own.parameters, method.unwrap_or("btree"), options)?
+                    parameters::set(&mut tuning.parameters, method.unwrap_or("btree"), options)?
                 }
                 AlterTableAction::ResetOptions(options) => {
-                    parameters::reset(&mut own.parameters, options)?
+                    parameters::reset(&mut tuning.parameters, options)?
                 }
                 AlterTableAction::Setting(TableSetting::KeyStatistics(number, target)) => {
                     let at = (*number as usize).wrapping_sub(1);
@@ -329,8 +339,9 @@ pub(crate) async fn alter_index(
                             refused(message).hint("Alter statistics on table column instead.")
                         );
                     }
-                    own.statistics.remove(&at);
-                    own.statistics
+                    tuning.statistics.remove(&at);
+                    tuning
+                        .statistics
                         .extend(statistics_target(*target, context)?.map(|target| (at, target)));
                 }
                 _ => {

@@ -21,7 +21,7 @@ pub(crate) async fn link(
     let ty = planned::data_type(name, context).await?;
     let known = names::find_type(context, &*context.open.catalog().await?, &name.name)?;
     let (DataType::Row(row), Some(TypeShape::Composite(..))) =
-        (&ty, known.as_ref().map(|own| &own.shape))
+        (&ty, known.as_ref().map(|descriptor| &descriptor.shape))
     else {
         return Err(SqlError::new(
             sqlstate::WRONG_OBJECT_TYPE,
@@ -69,31 +69,36 @@ pub(crate) async fn alter(
     if table.parent.is_some() || !table.inheritance.parents.is_empty() {
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "typed tables cannot inherit"));
     }
+
+    // The columns must equal the fields of the type, in the same order.
     let fields = link(table, name, context).await?;
     let same = table
         .columns
         .iter()
         .zip(&fields)
-        .take_while(|(own, field)| {
-            own.name == field.name
-                && own.ty == field.ty
-                && own.rules == field.rules
-                && own.tuning.collation == field.tuning.collation
+        .take_while(|(column, field)| {
+            column.name == field.name
+                && column.ty == field.ty
+                && column.rules == field.rules
+                && column.tuning.collation == field.tuning.collation
         })
         .count();
-    let message =
-        match (table.columns.get(same).map(|own| &own.name), fields.get(same).map(|own| &own.name))
-        {
-            (None, None) => return Ok(()),
-            (None, Some(field)) => format!("table is missing column \"{field}\""),
-            (Some(own), None) => format!("table has extra column \"{own}\""),
-            (Some(own), Some(field)) if own != field => {
-                format!("table has column \"{own}\" where type requires \"{field}\"")
-            }
-            (Some(own), Some(_)) => {
-                format!("table \"{}\" has different type for column \"{own}\"", table.name)
-            }
-        };
+
+    // Report the first difference.
+    let message = match (
+        table.columns.get(same).map(|column| &column.name),
+        fields.get(same).map(|field| &field.name),
+    ) {
+        (None, None) => return Ok(()),
+        (None, Some(field)) => format!("table is missing column \"{field}\""),
+        (Some(column), None) => format!("table has extra column \"{column}\""),
+        (Some(column), Some(field)) if column != field => {
+            format!("table has column \"{column}\" where type requires \"{field}\"")
+        }
+        (Some(column), Some(_)) => {
+            format!("table \"{}\" has different type for column \"{column}\"", table.name)
+        }
+    };
     Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
 }
 

@@ -21,10 +21,10 @@ pub(crate) async fn online(
     context: &ExecContext,
 ) -> Result<bool, SqlError> {
     let check = |table: &TableDescriptor| {
-        table.checks.iter().position(|own| own.name == name.text && !own.valid)
+        table.checks.iter().position(|check| check.name == name.text && !check.valid)
     };
     let key = |table: &TableDescriptor| {
-        table.foreign_keys.iter().position(|own| own.name == name.text && !own.valid)
+        table.foreign_keys.iter().position(|key| key.name == name.text && !key.valid)
     };
     let find = |catalog: &Catalog| {
         Ok(names::find_table(context, catalog, table)?.filter(|table| {
@@ -38,7 +38,8 @@ pub(crate) async fn online(
         return Ok(false);
     }
     let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(false) };
-    let (old, services) = (&locked.value, &context.services);
+    let old = &locked.value;
+    let services = &context.services;
     // The reads of this transaction could conflict with the writers.
     let modes = Modes {
         level: IsolationLevel::RepeatableRead,

@@ -18,13 +18,15 @@ pub(crate) fn check(
     }
     let method = options.method_name();
     // A search evaluates the expressions for all roles, while other searches wait.
-    if options.stored().any(|own| !own.resolved.routines.is_empty()) {
+    if options.stored().any(|text| !text.resolved.routines.is_empty()) {
         return Err(super::index::lacks(method, "user-defined functions"));
     }
+
+    // The key needs a declared number of dimensions, within the limit of its type.
     let ty = options
         .expressions
         .first()
-        .map_or_else(|| &table.columns[usize::from(keys[0].column)].ty, |own| &own.1);
+        .map_or_else(|| &table.columns[usize::from(keys[0].column)].ty, |expression| &expression.1);
     let dimensions_max = match ty.oid() {
         oid::VECTOR => 2_000,
         oid::HALFVEC => 4_000,

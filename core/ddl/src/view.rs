@@ -29,6 +29,8 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
     let name = &create.name.name().text;
     let query = query(create, false, context).await?;
     let catalog = context.open.catalog().await?;
+
+    // A view that uses a temporary relation is temporary too.
     let uses_temporary = uses_temporary(&query.uses, &catalog);
     if uses_temporary && !create.temporary {
         let message = format!("view \"{name}\" will be a temporary view");
@@ -40,6 +42,7 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
     };
     let catalog = context.open.catalog().await?;
 
+    // Only OR REPLACE can reuse a name, and only that of a view.
     let old = catalog.relation(context.facts.database.oid, &[], Some(&schema), name);
     let old = match old {
         Some(Relation::View(view)) if create.or_replace => Some(view.oid),
@@ -51,7 +54,7 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
         None => None,
     };
     names::check_no_type(context, &catalog, &schema, name)?;
-    let domains = Vec::from_iter(query.fields.iter().map(|own| own.rules.domain));
+    let domains = Vec::from_iter(query.fields.iter().map(|field| field.rules.domain));
     let mut view = describe(create, query, schema, context)?;
     set_options(&mut view, &create.options, context)?;
     match old {
@@ -65,6 +68,7 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
                 let message = format!("view \"{name}\" does not exist");
                 return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
             };
+            // The new query must keep the old columns, and must not refer to the view itself.
             check_columns(&locked.value.columns, &view.columns)?;
             super::collation::check_view(&locked.value, &view, &catalog)?;
             check_domains(&locked.value, &domains, context).await?;
@@ -72,6 +76,7 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
                 lock::see_dependents(context).await?;
             }
             check_cycle(&*context.open.catalog().await?, &view, oid)?;
+            // The view keeps its OID, its owner, its defaults and its triggers.
             (view.oid, view.owner) = (oid, locked.value.owner);
             view.settings = ViewSettings {
                 options: view.settings.options,
@@ -171,7 +176,7 @@ pub(crate) fn set_options(
             }
             _ => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
         }
-        view.settings.options.retain(|(own, _)| *own != name.text);
+        view.settings.options.retain(|(option_name, _)| *option_name != name.text);
         view.settings.options.push((name.text.clone(), value));
     }
     Ok(())
@@ -185,7 +190,8 @@ fn check_columns(old: &[ViewField], new: &[ViewField]) -> Result<(), SqlError> {
     }
     for (old, new) in old.iter().zip(new) {
         if old.name != new.name {
-            let (old, new) = (&old.name, &new.name);
+            let old = &old.name;
+            let new = &new.name;
             let message = format!("cannot change name of view column \"{old}\" to \"{new}\"");
             return Err(refused(message).hint(
                 "Use ALTER VIEW ... RENAME COLUMN ... to change name of view column instead.",
@@ -211,7 +217,7 @@ async fn check_domains(
 ) -> Result<(), SqlError> {
     let Ok(table) = bind::view_as_table(old, &PlanFacts::of(context).await?) else { return Ok(()) };
     let Some((column, new)) =
-        table.columns.iter().zip(domains).find(|(own, new)| own.rules.domain != **new)
+        table.columns.iter().zip(domains).find(|(column, new)| column.rules.domain != **new)
     else {
         return Ok(());
     };
@@ -273,7 +279,7 @@ fn relations_of(view: &ViewDescriptor) -> impl Iterator<Item = u32> {
     view.tables
         .iter()
         .map(|table| table.oid)
-        .chain(view.columns.iter().filter_map(|own| row_of(&own.ty)))
+        .chain(view.columns.iter().filter_map(|column| row_of(&column.ty)))
 }
 
 /// Returns the OID of a row type with a name, also for its arrays.

@@ -27,9 +27,10 @@ pub fn is_blind_insert(planned: &Planned) -> bool {
     let Some(rules) = planned.access.as_ref().and_then(|access| access.rules.get()) else {
         return false;
     };
-    let returning = insert.returning.iter().flat_map(|own| own.values.iter().flatten());
-    let conditions = insert.returning.iter().flat_map(|own| &own.checks).map(|own| &own.1);
-    let computed = rules.computed.iter().chain(&rules.restricted).map(|own| &own.1);
+    let returning = insert.returning.iter().flat_map(|output| output.values.iter().flatten());
+    let conditions =
+        insert.returning.iter().flat_map(|output| &output.checks).map(|check| &check.1);
+    let computed = rules.computed.iter().chain(&rules.restricted).map(|assignment| &assignment.1);
     let mut expressions = rows
         .iter()
         .flatten()
@@ -63,9 +64,9 @@ fn is_blind(expr: &Expr) -> bool {
         is_blind &= match part {
             Expr::Call { function, .. } => {
                 !function.is_routine()
-                    && functions::by_id(*function).is_some_and(|own| {
-                        own.volatility == Volatility::Immutable
-                            || BLIND_FUNCTIONS.contains(&own.name)
+                    && functions::by_id(*function).is_some_and(|definition| {
+                        definition.volatility == Volatility::Immutable
+                            || BLIND_FUNCTIONS.contains(&definition.name)
                     })
             }
             Expr::Cast { from, to, .. } => !from.names_objects() && is_plain(to),

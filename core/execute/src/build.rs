@@ -80,7 +80,9 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             ..
         } => first_groups(build(input), keys, count.clone()),
         PhysicalPlan::Limit { input, limit, offset, ties, .. } => {
-            let (limit, offset, ties) = (limit.clone(), offset.clone(), ties.clone());
+            let limit = limit.clone();
+            let offset = offset.clone();
+            let ties = ties.clone();
             let input = if limit.is_some() { build_lazy(input) } else { build(input) };
             Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
         }
@@ -113,7 +115,8 @@ fn blocks(scan: &Rc<TableScan>) -> BoxOperator {
     Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
         let scans = super::scan::partitions::selected(&table, &planned, run).await?;
         Ok(Pipeline::concatenated(scans.into_iter().map(|part| {
-            let (values, scan) = (table.columns_over(&part.table), PhysicalPlan::Scan(part));
+            let values = table.columns_over(&part.table);
+            let scan = PhysicalPlan::Scan(part);
             Pipeline::of(build(&match values {
                 Some(exprs) => PhysicalPlan::Project { input: Rc::new(scan), exprs },
                 None => scan,
@@ -125,7 +128,8 @@ fn blocks(scan: &Rc<TableScan>) -> BoxOperator {
 /// Runs a chain of set operations in a loop, so that its length takes no stack.
 fn set_operations(last: PhysicalPlan) -> BoxOperator {
     postponed(async move |run: &PlanState| {
-        let (mut chain, mut first) = (Vec::new(), &last);
+        let mut chain = Vec::new();
+        let mut first = &last;
         loop {
             let left = match first {
                 PhysicalPlan::SetOperation { left, .. } => left,
@@ -192,7 +196,9 @@ fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOp
         && lookup.is_none()
         && let Some(passing) = KeyPassing::find(*kind, [left, right], [left_keys, right_keys])
     {
-        let (plan, left, right) = (plan.clone(), Rc::clone(left), Rc::clone(right));
+        let plan = plan.clone();
+        let left = Rc::clone(left);
+        let right = Rc::clone(right);
         return postponed(async move |run: &PlanState| {
             Ok(join_by_keys(&plan, Some(passing.start([&left, &right], run).await?)))
         });
@@ -251,7 +257,9 @@ fn fallback(
     enough: usize,
 ) -> BoxOperator {
     postponed(async move |run: &PlanState| {
-        let (mut kept, mut bytes, end) = (Vec::new(), 0, run.read_cost.get() + cost_max);
+        let mut kept = Vec::new();
+        let mut bytes = 0;
+        let end = run.read_cost.get() + cost_max;
         while let Some(rows) = first.pull(run).await? {
             bytes += bytes_of(&rows);
             if end < run.read_cost.get() && kept.len() + rows.len() < enough
@@ -272,7 +280,8 @@ fn top_rows(
     limit: Expr,
     offset: Option<Expr>,
 ) -> BoxOperator {
-    let (width, input) = (input.width(), build(input));
+    let width = input.width();
+    let input = build(input);
     postponed(async move |run: &PlanState| {
         let (skip, give) = limits(Some(&limit), offset.as_ref(), run).await?;
         let sorted = sort_rows(input, width, &keys, skip.saturating_add(give));
@@ -335,7 +344,8 @@ pub(crate) async fn rows_of(
     count: usize,
     run: &PlanState,
 ) -> Result<Vec<Row>, SqlError> {
-    let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
+    let before = run.context.memory_bytes();
+    let ctes_before = run.cte_bytes();
     let mut operator = if count == usize::MAX { build(plan) } else { build_lazy(plan) };
     let rows = first_rows(&mut operator, count, run).await?;
     let ctes = run.cte_bytes().saturating_sub(ctes_before);

@@ -49,29 +49,29 @@ struct Capture {
 /// False if the statement's database certainly has no publications.
 #[inline]
 pub(crate) fn may_publish(context: &ExecContext) -> bool {
-    context
-        .open
-        .held_catalog()
-        .is_none_or(|own| !own.present().publications(&context.facts.database.name).is_empty())
+    context.open.held_catalog().is_none_or(|catalog| {
+        !catalog.present().publications(&context.facts.database.name).is_empty()
+    })
 }
 
 /// False if new rows of a table are certainly not recorded.
 pub(crate) fn may_record(table: &Rc<TableDescriptor>, context: &ExecContext) -> bool {
     may_publish(context)
         && Capture::of(table, context)
-            .and_then(|own| own.records(PublishedAction::Insert))
+            .and_then(|capture| capture.records(PublishedAction::Insert))
             .unwrap_or(true)
 }
 
 impl Capture {
     fn of(table: &Rc<TableDescriptor>, context: &ExecContext) -> Result<Rc<Self>, SqlError> {
-        let (catalog, key) = (context.catalog()?, (CACHE_KEY, table.oid));
+        let catalog = context.catalog()?;
+        let key = (CACHE_KEY, table.oid);
         let known = catalog
             .compiled
             .borrow()
             .get(&key)
-            .and_then(|own| Rc::clone(own).downcast::<Self>().ok());
-        if let Some(known) = known.filter(|own| Rc::ptr_eq(&own.table, table)) {
+            .and_then(|cached| Rc::clone(cached).downcast::<Self>().ok());
+        if let Some(known) = known.filter(|capture| Rc::ptr_eq(&capture.table, table)) {
             return Ok(known);
         }
         let new = Rc::new(Self::new(table, &catalog, context)?);
@@ -88,42 +88,53 @@ impl Capture {
             .present()
             .database(&context.facts.database.name)
             .unwrap_or(&context.facts.database);
+
+        // For each publication that contains the table, bind its row filter and describe the relation that it sends.
         let all = Vec::from_iter(
-            database.publications.iter().filter_map(|own| catalog.publishing(own, table)),
+            database
+                .publications
+                .iter()
+                .filter_map(|publication| catalog.publishing(publication, table)),
         );
-        let (mut filters, mut publications, mut relations) =
-            (Vec::new(), Vec::new(), BTreeMap::new());
-        for (at, own) in all.iter().enumerate() {
-            if let Some(text) = own.entry.and_then(PublicationEntry::filter) {
-                let above = Rc::new(own.table.clone());
+        let mut filters = Vec::new();
+        let mut publications = Vec::new();
+        let mut relations = BTreeMap::new();
+        for (at, publishing) in all.iter().enumerate() {
+            if let Some(text) = publishing.entry.and_then(PublicationEntry::filter) {
+                let above = Rc::new(publishing.table.clone());
                 filters.push((
                     at,
                     bind_stored(&text, StoredKind::Check(&above), &PlanFacts::held(context)?)?.0,
                     above,
                 ));
             }
-            relations.entry(own.level).or_insert_with(|| relation(own.table, table));
-            let Publication { name, actions, .. } = own.publication;
+            relations.entry(publishing.level).or_insert_with(|| relation(publishing.table, table));
+            let Publication { name, actions, .. } = publishing.publication;
             publications.push(RecordedPublication {
                 name: name.clone(),
                 actions: *actions,
-                level: own.level,
-                omitted: omitted(own, table).collect(),
+                level: publishing.level,
+                omitted: omitted(publishing, table).collect(),
             });
         }
+
+        // An old row keeps the replica identity of the table, and that of each relation under which it is published.
         let mut identity =
             Vec::from_iter((0..table.columns.len()).map(|at| table.is_in_identity(at)));
         relations
             .values()
-            .flat_map(|own| &own.columns)
-            .for_each(|own| identity[own.ordinal] |= own.is_key);
+            .flat_map(|relation| &relation.columns)
+            .for_each(|column| identity[column.ordinal] |= column.is_key);
+
+        // An action is recorded if a publication has it. A replica identity that does not suit it is kept as an error.
         let action = |action: PublishedAction| {
-            let mut some = all.iter().filter(|own| own.publication.actions[action as usize]);
-            some.try_fold(false, |_, own| {
-                check_identity(own, table, action).map(|()| database.records_changes)
+            let mut some =
+                all.iter().filter(|publishing| publishing.publication.actions[action as usize]);
+            some.try_fold(false, |_, publishing| {
+                check_identity(publishing, table, action).map(|()| database.records_changes)
             })
         };
-        let types = table.columns.iter().map(|own| RecordedType::of(&own.ty)).collect();
+        let types = table.columns.iter().map(|column| RecordedType::of(&column.ty)).collect();
         Ok(Self {
             table: Rc::clone(table),
             actions: [
@@ -133,7 +144,7 @@ impl Capture {
                 PublishedAction::Truncate,
             ]
             .map(action),
-            is_full: relations.values().any(|own| own.identity == b'f'),
+            is_full: relations.values().any(|relation| relation.identity == b'f'),
             definition: RecordedEntry::Table(RecordedTable {
                 oid: table.oid,
                 types,
@@ -168,18 +179,21 @@ impl Capture {
         let values = values
             .iter()
             .enumerate()
-            .map(|(at, own)| if needed.get(at) == Some(&false) { &Datum::Null } else { own });
-        RecordedRow::new(self.table.columns.iter().map(|own| &own.ty).zip(values), rejected_by)
+            .map(|(at, value)| if needed.get(at) == Some(&false) { &Datum::Null } else { value });
+        RecordedRow::new(
+            self.table.columns.iter().map(|column| &column.ty).zip(values),
+            rejected_by,
+        )
     }
 }
 
 fn relation(above: &TableDescriptor, table: &TableDescriptor) -> RecordedRelation {
     let columns =
-        above.columns.iter().enumerate().filter(|(_, own)| !own.is_computed()).filter_map(
-            |(at, own)| {
-                let declared = shardforge_pg_catalog::declared(&own.ty, own.rules);
+        above.columns.iter().enumerate().filter(|(_, column)| !column.is_computed()).filter_map(
+            |(at, column)| {
+                let declared = shardforge_pg_catalog::declared(&column.ty, column.rules);
                 Some(RecordedColumn {
-                    name: own.name.clone(),
+                    name: column.name.clone(),
                     ordinal: above.ordinal_in(table, at)?,
                     is_key: above.is_in_identity(at),
                     declared,
@@ -200,8 +214,8 @@ fn omitted(publishing: &Publishing<'_>, table: &TableDescriptor) -> impl Iterato
         .table
         .columns
         .iter()
-        .filter(|own| !own.is_computed() && !publishing.has_column(own.id));
-    others.filter_map(|own| table.ordinal(&own.name))
+        .filter(|column| !column.is_computed() && !publishing.has_column(column.id));
+    others.filter_map(|column| table.ordinal(&column.name))
 }
 
 /// Fails if a consumer could not find the row of an update or a deletion.
@@ -215,8 +229,8 @@ fn check_identity(
         PublishedAction::Delete => ("delete from", "deletes"),
         PublishedAction::Insert | PublishedAction::Truncate => return Ok(()),
     };
-    let (message, is_full) =
-        (format!("cannot {verb} table \"{}\"", table.name), table.identity_kind() == 'f');
+    let message = format!("cannot {verb} table \"{}\"", table.name);
+    let is_full = table.identity_kind() == 'f';
     let filter = publishing.entry.and_then(PublicationEntry::filter).unwrap_or_default();
     let mut read =
         filter.columns().filter_map(|id| table.ordinal(&publishing.table.column_by_id(id)?.name));
@@ -238,8 +252,9 @@ fn check_identity(
 /// Checks the replica identity of a statement's table, also if it changes no row. A partition is checked with its first row.
 pub(crate) fn check_statement(root: &PlanRoot, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
-    let Some(table) =
-        root.target().filter(|own| !own.has_parts() && catalog.table_by_oid(own.oid).is_some())
+    let Some(table) = root
+        .target()
+        .filter(|table| !table.has_parts() && catalog.table_by_oid(table.oid).is_some())
     else {
         return Ok(());
     };
@@ -260,7 +275,8 @@ pub(crate) async fn row(
     context: &ExecContext,
 ) -> Result<usize, SqlError> {
     context.open.catalog().await?;
-    let (table, capture) = (&access.descriptor, Capture::of(&access.descriptor, context)?);
+    let table = &access.descriptor;
+    let capture = Capture::of(&access.descriptor, context)?;
     let action = match (old, new) {
         (None, _) => PublishedAction::Insert,
         (Some(_), Some(_)) => PublishedAction::Update,
@@ -269,17 +285,22 @@ pub(crate) async fn row(
     if !capture.records(action)? {
         return Ok(0);
     }
+
+    // The old row is sent for a delete, for a changed key, and always with REPLICA IDENTITY FULL.
     let keeps_key = |old: &OldRow, new: &[Datum]| {
         old.values
             .iter()
             .zip(new)
             .zip(&capture.identity)
-            .all(|((was, own), is_key)| !is_key || is_identical(was, own))
+            .all(|((was, new_value), is_key)| !is_key || is_identical(was, new_value))
     };
     let sent = old.filter(|old| capture.is_full || new.is_none_or(|new| !keeps_key(old, new)));
+
+    // Encode the identity columns of the old row, and all columns of the new one.
     let mut forms = [None, None];
-    for (form, (values, needed)) in
-        forms.iter_mut().zip([(sent.map(|own| &own.values[..]), &capture.identity[..]), (new, &[])])
+    for (form, (values, needed)) in forms
+        .iter_mut()
+        .zip([(sent.map(|old_row| &old_row.values[..]), &capture.identity[..]), (new, &[])])
     {
         if let Some(values) = values {
             *form = Some(
@@ -310,9 +331,9 @@ async fn restored<'a>(
     context: &ExecContext,
 ) -> Result<Cow<'a, [Datum]>, SqlError> {
     let mut all = values.iter().zip(&access.descriptor.columns);
-    let Some(old) =
-        old.filter(|_| all.any(|(value, own)| LargeReference::in_column(value, &own.ty).is_some()))
-    else {
+    let Some(old) = old.filter(|_| {
+        all.any(|(value, column)| LargeReference::in_column(value, &column.ty).is_some())
+    }) else {
         return Ok(Cow::Borrowed(values));
     };
     let mut found = Found {
@@ -331,7 +352,8 @@ pub async fn truncation(
     restarts: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (catalog, mut all) = (context.open.catalog().await?, Vec::new());
+    let catalog = context.open.catalog().await?;
+    let mut all = Vec::new();
     for table in
         oids.iter().filter_map(|oid| catalog.table_by_oid(*oid)).filter(|_| may_publish(context))
     {
@@ -341,9 +363,10 @@ pub async fn truncation(
     if all.is_empty() {
         return Ok(());
     }
-    let definitions = Vec::from_iter(all.iter().map(|own| (own.table.oid, &own.definition)));
+    let definitions =
+        Vec::from_iter(all.iter().map(|capture| (capture.table.oid, &capture.definition)));
     let change = RecordedEntry::Truncate(
-        all.iter().map(|own| own.table.oid).collect(),
+        all.iter().map(|capture| capture.table.oid).collect(),
         u8::from(cascades) | u8::from(restarts) << 1,
     );
     Ok(context

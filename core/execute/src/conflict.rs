@@ -46,7 +46,8 @@ pub(crate) async fn insert(
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
     let mut upsert = Upsert::new(conflict, access, run);
-    let (mut changed, returning) = (Changed::default(), plan.returning.as_deref());
+    let mut changed = Changed::default();
+    let returning = plan.returning.as_deref();
     let mut source = build(&plan.source);
     while let Some(rows) = source.next(run).await? {
         upsert.add(rows, returning, &mut changed).await?;
@@ -92,7 +93,8 @@ impl<'a> Upsert<'a> {
             !key_columns(&access, &update.assignments, &run.context).is_empty()
         });
         let lock = if changes_key { LockMode::Exclusive } else { LockMode::NoKeyExclusive };
-        let subqueries = update.map(|own| Subqueries::new(&own.subqueries)).unwrap_or_default();
+        let subqueries =
+            update.map(|update| Subqueries::new(&update.subqueries)).unwrap_or_default();
         Self {
             plan,
             named: Rc::clone(&access),
@@ -116,7 +118,8 @@ impl<'a> Upsert<'a> {
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
             let count = if self.writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             for mut row in rows.by_ref().take(count) {
                 if self.writer.complete(&mut row).await? {
                     if !Rc::ptr_eq(self.writer.current(), &self.access) {
@@ -144,14 +147,15 @@ impl<'a> Upsert<'a> {
 
     /// Turns to another partition.
     fn enter(&mut self, part: Rc<TableAccess>) -> Result<(), SqlError> {
-        let (catalog, table) = (self.run.context.catalog()?, &part.descriptor);
+        let catalog = self.run.context.catalog()?;
+        let table = &part.descriptor;
         let copy = |at: &usize| catalog.index_in(table, self.named.descriptor.indexes[*at].oid);
         let all: Vec<usize> = match self.plan.takes_all {
             true => (0..table.indexes.len())
                 .filter(|at| {
-                    let own = &table.indexes[*at];
-                    (own.unique || own.constraint && own.options.deferred.is_none())
-                        && own.options.build.is_none()
+                    let index = &table.indexes[*at];
+                    (index.unique || index.constraint && index.options.deferred.is_none())
+                        && index.options.build.is_none()
                 })
                 .collect(),
             false => self
@@ -194,7 +198,7 @@ impl<'a> Upsert<'a> {
         for row in rows {
             if let Some((mut row, old)) = self.add_row(row, &existing).await? {
                 row.extend(returning.map(|_| Datum::Bool(old.is_some())));
-                let old = old.as_ref().map(|own| (&own.values[..], own.stamp));
+                let old = old.as_ref().map(|old_row| (&old_row.values[..], old_row.stamp));
                 changed.add(returning, &row, (old, Some(self.writer.last_stamp)), self.run).await?;
             }
         }
@@ -239,13 +243,19 @@ impl<'a> Upsert<'a> {
     /// Whether a row would violate one of the exclusion constraints.
     async fn is_excluded(&mut self, row: &Row) -> Result<bool, SqlError> {
         self.writer.finish().await?; // the earlier rows of the statement count, too
-        let (table, context) = (&self.access.descriptor, &self.run.context);
-        let own = self.writer.converts().then(|| table.row_from(&self.named.descriptor, row));
+        let table = &self.access.descriptor;
+        let context = &self.run.context;
+        let converted_row =
+            self.writer.converts().then(|| table.row_from(&self.named.descriptor, row));
         for at in &self.exclusions {
             let index = &table.indexes[*at];
-            let values =
-                super::constraints::keys(&self.access, context, index, own.as_ref().unwrap_or(row))
-                    .await?;
+            let values = super::constraints::keys(
+                &self.access,
+                context,
+                index,
+                converted_row.as_ref().unwrap_or(row),
+            )
+            .await?;
             if let Some(values) = values.filter(|all| !all.iter().any(Datum::is_null))
                 && super::exclusion::is_excluded(&self.access, index, &values, context).await?
             {
@@ -257,7 +267,8 @@ impl<'a> Upsert<'a> {
 
     /// Whether a row was written before the statement began, and not by one of its routines or of its changes in WITH.
     async fn is_older(&self, row: &OldRow) -> Result<bool, SqlError> {
-        let (context, command) = (&self.run.context, self.run.command);
+        let context = &self.run.context;
+        let command = self.run.command;
         if !context.nesting.has_nested_writes.get() && !context.nesting.has_parts()
             || !context.open.txn.may_have_written_since(command, &row.key)
         {
@@ -328,11 +339,11 @@ impl<'a> Upsert<'a> {
     /// Returns the key of a row in the index at this position.
     async fn key(&self, at: usize, row: &Row) -> Result<Option<RoutedKey>, SqlError> {
         let index = &self.access.descriptor.indexes[at];
-        let own = self
+        let converted_row = self
             .writer
             .converts()
             .then(|| self.access.descriptor.row_from(&self.named.descriptor, row));
-        let row = own.as_ref().unwrap_or(row);
+        let row = converted_row.as_ref().unwrap_or(row);
         let values = super::constraints::keys(&self.access, &self.run.context, index, row).await?;
         Ok(values.and_then(|values| self.access.unique_key(index, &values)))
     }
@@ -364,7 +375,8 @@ impl<'a> Upsert<'a> {
         wanted: &Wanted,
         changed: &BTreeSet<Key>,
     ) -> Result<Option<BTreeMap<Key, (usize, Key)>>, SqlError> {
-        let (open, wait) = (&self.run.context.open, self.run.context.facts.wait);
+        let open = &self.run.context.open;
+        let wait = self.run.context.facts.wait;
         let mut taken = BTreeMap::new();
         for (at, keys) in wanted {
             let index = &self.access.descriptor.indexes[*at];
@@ -400,6 +412,7 @@ impl<'a> Upsert<'a> {
         taken: BTreeMap<Key, (usize, Key)>,
         changed: &mut BTreeSet<Key>,
     ) -> Result<Option<BTreeMap<Key, Option<Existing>>>, SqlError> {
+        // DO NOTHING needs no locks.
         if self.plan.update.is_none() || taken.is_empty() {
             return Ok(Some(taken.into_keys().map(|key| (key, None)).collect()));
         }
@@ -409,7 +422,10 @@ impl<'a> Upsert<'a> {
             .access
             .lock(&self.run.context.open.txn, rows, locking, CommandNumber::NEWEST)
             .await?;
-        let (mut existing, mut is_same) = (BTreeMap::new(), true);
+
+        // Each locked row must still be visible and have its key. Add the other keys to `changed`.
+        let mut existing = BTreeMap::new();
+        let mut is_same = true;
         for ((key, (at, _)), found) in taken.into_iter().zip(newest) {
             let row = match found {
                 Some(found) if self.is_visible(found.version) => {

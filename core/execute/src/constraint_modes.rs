@@ -16,14 +16,20 @@ pub async fn set_constraints(
     deferred: bool,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let (open, database) = (&context.open, context.facts.database.oid);
-    let (catalog, path) = (open.catalog().await?, context.facts.search_path());
+    let open = &context.open;
+    let database = context.facts.database.oid;
+    let catalog = open.catalog().await?;
+    let path = context.facts.search_path();
+
+    // The mode also applies to the copies of a constraint in partitions, at all levels.
     let set_with_copies = |oid: u32| {
         let mut level = vec![oid];
         while !level.is_empty() {
             level.iter().for_each(|oid| open.constraint_modes().borrow_mut().set(*oid, deferred));
-            let copies =
-                catalog.tables(database).flat_map(|own| &own.parent).flat_map(|link| &link.copies);
+            let copies = catalog
+                .tables(database)
+                .flat_map(|table| &table.parent)
+                .flat_map(|link| &link.copies);
             level = copies
                 .filter(|(original, _)| level.contains(*original))
                 .map(|(_, copy)| *copy)
@@ -33,17 +39,21 @@ pub async fn set_constraints(
     for name in names {
         let schema = name.schema().map(|schema| schema.text.as_str());
         let text = &name.name().text;
-        let tables = catalog
-            .tables(database)
-            .filter(|own| schema.map_or(path.contains(&own.schema), |name| own.schema == name));
-        let triggers =
-            tables.flat_map(|own| catalog.partition_tree(own)).flat_map(|own| &own.triggers);
+        // A name can belong to constraint triggers, to a foreign key, or to the constraint of an index.
+        let tables = catalog.tables(database).filter(|table| {
+            schema.map_or(path.contains(&table.schema), |name| table.schema == name)
+        });
+        let triggers = tables
+            .flat_map(|table| catalog.partition_tree(table))
+            .flat_map(|partition| &partition.triggers);
         let mut is_trigger = false;
-        for own in triggers.filter(|own| own.clauses.is_constraint && own.name == *text) {
-            if deferred && own.clauses.deferred.is_none() {
+        for trigger in
+            triggers.filter(|trigger| trigger.clauses.is_constraint && trigger.name == *text)
+        {
+            if deferred && trigger.clauses.deferred.is_none() {
                 return Err(not_deferrable(text));
             }
-            open.constraint_modes().borrow_mut().set(own.oid, deferred);
+            open.constraint_modes().borrow_mut().set(trigger.oid, deferred);
             is_trigger = true;
         }
         if let Some(key) = foreign_key(&catalog, database, &path, schema, text) {
@@ -56,6 +66,7 @@ pub async fn set_constraints(
         if is_trigger {
             continue;
         }
+        // Without a trigger or a foreign key of this name, an index constraint must have it.
         let found = catalog.relation(database, &path, schema, text);
         if !found.and_then(Relation::index).is_some_and(|index| index.constraint) {
             let message = format!("constraint \"{text}\" does not exist");

@@ -64,9 +64,9 @@ pub(crate) fn assigned_columns(
     assignments: &[(usize, Expr)],
     first: usize,
 ) -> impl Iterator<Item = (usize, bool)> + Clone {
-    assignments
-        .iter()
-        .map(move |(at, value)| (*at, !matches!(value, Expr::Column(own) if *own == first + at)))
+    assignments.iter().map(move |(at, value)| {
+        (*at, !matches!(value, Expr::Column(column) if *column == first + at))
+    })
 }
 
 /// Returns the ordinals of the columns that count as set for triggers: the assigned ones, and those computed from them. A
@@ -79,7 +79,7 @@ pub fn updated_columns(
     let mut updated: Vec<usize> = assigned.collect();
     let before_row = TriggerKind::BEFORE | TriggerKind::ROW | TriggerKind::UPDATE;
     let has_before =
-        access.descriptor.triggers.iter().any(|own| own.kind.0 & before_row == before_row);
+        access.descriptor.triggers.iter().any(|trigger| trigger.kind.0 & before_row == before_row);
     for (at, expr) in &rules(access, context)?.computed {
         if has_before || expr.columns().iter().any(|column| updated.contains(column)) {
             updated.push(*at);
@@ -141,7 +141,7 @@ pub(crate) async fn restrict_for_triggers(
         .descriptor
         .triggers
         .iter()
-        .any(|own| own.kind.has(TriggerKind::BEFORE | TriggerKind::INSTEAD))
+        .any(|trigger| trigger.kind.has(TriggerKind::BEFORE | TriggerKind::INSTEAD))
     {
         for (at, expr) in &rules(access, context)?.restricted {
             if !is_untouched(*at, row, update) {

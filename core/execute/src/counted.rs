@@ -78,8 +78,8 @@ impl<'a> Stopwatch<'a> {
 impl Drop for Stopwatch<'_> {
     fn drop(&mut self) {
         let reads = &self.context.open.txn.counted_reads;
-        if let (Some(own), Some(outer)) = (reads.take(), &mut self.outer) {
-            for (shard, [cached, asked]) in own {
+        if let (Some(inner_reads), Some(outer)) = (reads.take(), &mut self.outer) {
+            for (shard, [cached, asked]) in inner_reads {
                 let sum = outer.entry(shard).or_default();
                 *sum = [sum[0] + cached, sum[1] + asked];
             }
@@ -96,12 +96,12 @@ impl RunMeter {
     /// Adds one call, which has returned so many rows.
     pub(crate) fn add(&mut self, CallCost(time, reads): &CallCost, rows: usize) {
         self.actual.loops.set(self.actual.loops.get() + std::mem::take(&mut self.loops));
-        if let Some(mut costs) = self.actual.costs.as_ref().map(|own| own.borrow_mut()) {
+        if let Some(mut costs) = self.actual.costs.as_ref().map(|costs| costs.borrow_mut()) {
             costs.total += *time;
             costs.startup += *time * u32::from(!self.has_rows);
             costs.shards.extend(reads.keys());
-            costs.cache_reads += reads.values().map(|own| own[0]).sum::<u64>();
-            costs.round_trips += reads.values().map(|own| own[1]).sum::<u64>();
+            costs.cache_reads += reads.values().map(|counts| counts[0]).sum::<u64>();
+            costs.round_trips += reads.values().map(|counts| counts[1]).sum::<u64>();
         }
         self.has_rows |= 0 < rows;
         self.actual.rows.fetch_add(rows as u64, Ordering::Relaxed);

@@ -30,7 +30,7 @@ pub(crate) fn complete(plan: &Plan, needs: &mut PlanAccess) -> Result<(), SqlErr
     plan.detached
         .iter()
         .flat_map(|all| all.iter())
-        .try_for_each(|own| coverage.query(&own.plan, None))?;
+        .try_for_each(|subquery| coverage.query(&subquery.plan, None))?;
     let mut roots = plan.changes.iter().map(|(_, root)| root).chain([&plan.root]);
     roots.try_for_each(|root| coverage.root(root))
 }
@@ -56,7 +56,7 @@ impl Coverage<'_> {
         };
         let is_join = !matches!(root, PlanRoot::Query(_) | PlanRoot::Insert(_));
         query.map(|query| self.query(query, root.target().filter(|_| is_join))).transpose()?;
-        subqueries.iter().try_for_each(|own| self.query(&own.plan, None))?;
+        subqueries.iter().try_for_each(|subquery| self.query(&subquery.plan, None))?;
         let Some(table) = root.target() else { return Ok(()) };
         for (event, values) in root.events() {
             let command = match event {
@@ -105,7 +105,8 @@ impl Coverage<'_> {
     }
 
     fn scan(&mut self, scan: &TableScan, is_carried: bool) -> Result<(), SqlError> {
-        let (table, reads) = (&*scan.table, Operation::AnyColumn(privilege::SELECT));
+        let table = &*scan.table;
+        let reads = Operation::AnyColumn(privilege::SELECT);
         self.expect(table, reads, privilege::SELECT)?;
         if scan.lock.is_some() {
             self.lock(table)?;
@@ -209,8 +210,8 @@ mod tests {
 
     /// Returns the requirements of a statement if the binder omits one.
     fn without(sql: &str, operation: Operation) -> Result<Vec<Operation>, SqlError> {
-        let (names, parsed) =
-            (OneTable::default(), shardforge_parser::parse_one(sql).unwrap().unwrap());
+        let names = OneTable::default();
+        let parsed = shardforge_parser::parse_one(sql).unwrap().unwrap();
         let plan = optimize::plan(&parsed.statement, &[], &names).unwrap();
         let mut needs = PlanAccess::default();
         needs.requirements.extend(names.0.take());

@@ -12,10 +12,12 @@ impl PlanState {
     /// it before.
     async fn cte_batch(&self, number: usize, at: usize) -> Result<Option<Vec<Row>>, SqlError> {
         loop {
+            // Compute further batches until the requested one is stored, or the expression has ended.
             let known = self.ctes.all.borrow().get(number).and_then(|cte| cte.batches.batch(at));
             if let Some(rows) = known {
                 return rows.await.map(Some);
             }
+            // Take the operator out of the shared state, because it may read other expressions while it runs.
             let operator = {
                 let mut all = self.ctes.all.borrow_mut();
                 let Some(cte) = all.get_mut(number) else { return Err(no_plan()) };
@@ -29,6 +31,7 @@ impl PlanState {
                 Some(operator) => operator,
                 None => build(self.plan.ctes.get(number).ok_or_else(no_plan)?),
             };
+            // Compute and store one batch, and measure the memory that this takes.
             let before = (self.context.memory_bytes(), self.ctes.bytes());
             let writes = self.context.open.txn.write_count();
             let batch = operator.next(self).await?;
@@ -44,6 +47,7 @@ impl PlanState {
             let cte = &mut all[number];
             cte.bytes += grown;
             cte.batches = store;
+            // Put the operator back. After the last batch, release the counted memory instead.
             if has_more {
                 cte.operator = Some(operator);
             } else {
@@ -57,7 +61,7 @@ impl PlanState {
 
     /// Runs the change in WITH with this number, if there is one and it has not run yet.
     pub(crate) async fn finish_change(&self, number: usize) -> Result<(), SqlError> {
-        let change = self.plan.changes.iter().find(|(own, _)| *own == number);
+        let change = self.plan.changes.iter().find(|(cte_number, _)| *cte_number == number);
         let Some((_, root)) = change.filter(|_| !self.ctes.work.borrow().contains_key(&number))
         else {
             return Ok(());

@@ -51,6 +51,8 @@ impl Cursor {
         if context.open.has_own_catalog() {
             Box::pin(context.open.catalog()).await?;
         }
+
+        // Check the privileges, and begin a command unless the caller has one.
         context.authorize_plan(&planned.needs, planned.catalog_version)?;
         context.nesting.access.replace(Some(Rc::clone(&planned.needs)));
         let has_command = context.nesting.command.get() != CommandNumber::NEWEST;
@@ -63,6 +65,8 @@ impl Cursor {
         if planned.may_read_target {
             planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
         }
+
+        // Prepare the state of the plan, with the subqueries that belong to no operator.
         let run = PlanState::new(&planned.plan, context);
         if let Some(all) = &planned.plan.detached {
             (0..all.len()).for_each(|at| super::subquery::register(all, at, &run));
@@ -84,6 +88,7 @@ impl Cursor {
         }
         let mut changed = match &planned.plan.root {
             _ if !planned.plan.changes.is_empty() => Box::pin(dml::change_all(&cursor.run)).await,
+            // A query that only reads returns its rows on demand. A point lookup needs no operators.
             PlanRoot::Query(plan) if !planned.calls_writers => {
                 match point::rows(plan, planned, &cursor.run).await? {
                     Some(rows) => cursor.held = rows.into(),
@@ -100,6 +105,8 @@ impl Cursor {
             }
             root => dml::change(root, planned.access.as_ref(), &cursor.run).await,
         };
+
+        // Perform the actions and checks of foreign keys.
         if changed.is_ok() {
             context.nesting.access.take(); // policies do not apply to the actions of foreign keys
             changed = foreign_key::finish_statement(context).await.and(changed);
@@ -130,7 +137,8 @@ impl Cursor {
 
     /// Returns the estimated memory of the operators and of the rows that are not fetched yet.
     pub fn size_bytes(&self) -> usize {
-        let (context, rows) = (&self.run.context, self.held.as_slices());
+        let context = &self.run.context;
+        let rows = self.held.as_slices();
         context.memory_bytes() + context.reserved_bytes.get() + bytes_of(rows.0) + bytes_of(rows.1)
     }
 

@@ -50,10 +50,11 @@ fn with_versions(
     versions: RowVersions<'_>,
 ) -> Row {
     let (old, new) = versions;
-    let (width, mut out) = (output.table.columns.len(), row.to_vec());
+    let width = output.table.columns.len();
+    let mut out = row.to_vec();
     let bytes = |stamp: RowStamp| Datum::Bytea(stamp.0.to_be_bytes().to_vec().into());
     out.resize(start, Datum::Null);
-    out.push(new.or(old.map(|own| own.1)).map_or(Datum::Null, bytes));
+    out.push(new.or(old.map(|old_version| old_version.1)).map_or(Datum::Null, bytes));
     for version in [old, new.map(|stamp| (&row[output.first..], stamp))] {
         match version {
             Some((values, stamp)) => {
@@ -113,6 +114,8 @@ pub(crate) async fn insert(
     let mut writer = TableWriter::for_insert(&run.context, access);
     let mut changed = Changed::default();
     let returning = plan.returning.as_deref();
+
+    // Rows of VALUES are evaluated and inserted directly, without an operator.
     if let PhysicalPlan::Values { rows, .. } = &plan.source {
         for exprs in rows {
             let mut row = run.values(exprs, &[]).await?;
@@ -125,7 +128,10 @@ pub(crate) async fn insert(
         writer.finish().await?;
         return Ok(changed);
     }
-    let (mut source, mut writer) = (build(&plan.source), writer.for_many_rows());
+
+    // Insert the rows of the query. `complete` returns false for a row that a trigger skips.
+    let mut source = build(&plan.source);
+    let mut writer = writer.for_many_rows();
     while let Some(mut rows) = source.next(run).await? {
         for row in &mut rows {
             if writer.complete(row).await? {
@@ -167,9 +173,13 @@ async fn update_rows(
     let first = if let ChangeSource::Join(source) = &plan.source { source.first } else { 0 };
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
+        // Work in batches only if a key may change, so that one request can lock many rows.
         let count =
             if keys.is_empty() || writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
-        let (mut batch, mut with_new_keys, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut with_new_keys = Vec::new();
+        let mut bytes = 0;
+        // Compute the new rows. `complete_update` returns false for a row that a trigger skips.
         for (old, wide) in rows.by_ref().take(count) {
             let mut new = old.values.clone();
             run.assign(&plan.assignments, &wide, &mut new).await?;
@@ -188,10 +198,12 @@ async fn update_rows(
                 break;
             }
         }
+        // A row whose key changes needs an exclusive lock.
         if !with_new_keys.is_empty() {
             let locking = Locking { mode: LockMode::Exclusive, wait: run.context.facts.wait };
             lock_rows(access, with_new_keys, locking, run.command, &run.context).await?;
         }
+        // Write the rows. In a join, RETURNING reads the joined row with the new values.
         for (old, new, mut wide) in batch {
             writer.update(&old, &new).await?;
             let versions = (Some((&old.values[..], old.stamp)), Some(writer.last_stamp));
@@ -217,16 +229,18 @@ pub(crate) fn key_columns(
     let add = |table: &Rc<TableDescriptor>, columns: &mut Vec<usize>| {
         let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
         unique
-            .chain(table.routing().map(|own| &own.key))
+            .chain(table.routing().map(|partitioning| &partitioning.key))
             .for_each(|index| columns.extend(index.ordinals(table)));
     };
     match access.descriptor.routing().and_then(|_| context.catalog().ok()) {
         Some(catalog) => {
             for part in catalog.partition_tree(&access.descriptor) {
-                let mut own = Vec::new();
-                add(part, &mut own);
+                let mut part_columns = Vec::new();
+                add(part, &mut part_columns);
                 columns.extend(
-                    own.into_iter().filter_map(|at| part.ordinal_in(&access.descriptor, at)),
+                    part_columns
+                        .into_iter()
+                        .filter_map(|at| part.ordinal_in(&access.descriptor, at)),
                 );
             }
             columns.sort_unstable();
@@ -281,6 +295,7 @@ pub(crate) async fn change(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<(&'static str, Changed), SqlError> {
+    // Start the clock for EXPLAIN ANALYZE.
     let mut counted = None;
     if let Some(actual) = run.plan.actual_of(root) {
         counted = Some(Box::new((actual, Box::pin(Stopwatch::start(actual, &run.context)).await)));
@@ -288,13 +303,17 @@ pub(crate) async fn change(
     if capture::may_publish(&run.context) {
         capture::check_statement(root, &run.context)?;
     }
+
+    // Run the statement between its BEFORE and AFTER statement triggers.
     let table = root.target().filter(|table| trigger::has_any(table, &run.context));
     if let Some(table) = table {
         trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
     }
     let done = match root {
-        _ if table
-            .is_some_and(|own| own.triggers.iter().any(|it| it.kind.has(TriggerKind::INSTEAD))) =>
+        // INSTEAD OF triggers replace the change of a view.
+        _ if table.is_some_and(|table| {
+            table.triggers.iter().any(|trigger| trigger.kind.has(TriggerKind::INSTEAD))
+        }) =>
         {
             Box::pin(instead(root, run)).await?
         }
@@ -310,7 +329,7 @@ pub(crate) async fn change(
     if let Some(table) = table {
         trigger::fire_statement(table, 0, &root.events(), &run.context).await?;
     }
-    if let Some((actual, watch)) = counted.map(|own| *own) {
+    if let Some((actual, watch)) = counted.map(|measurement| *measurement) {
         let cost = Box::pin(Stopwatch::stop(watch)).await;
         RunMeter::new(actual.clone(), 1).add(&cost, done.1.rows.len());
     }
@@ -355,37 +374,41 @@ pub(crate) async fn hiding_view<'a>(
 
 /// Passes each row that a statement would change in a view to its INSTEAD OF triggers.
 async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Changed), SqlError> {
+    // The columns of the view begin at `first` in each row of the plan.
     let (verb, (view, plan, first), returning) = match root {
-        PlanRoot::Insert(own) => ("INSERT 0", (&own.table, &own.source, 0), &own.returning),
-        PlanRoot::Update(UpdatePlan { source: ChangeSource::Join(own), returning, .. }) => {
-            ("UPDATE", (&own.table, &own.plan, own.first), returning)
+        PlanRoot::Insert(insert) => {
+            ("INSERT 0", (&insert.table, &insert.source, 0), &insert.returning)
         }
-        PlanRoot::Delete(DeletePlan { source: ChangeSource::Join(own), returning }) => {
-            ("DELETE", (&own.table, &own.plan, own.first), returning)
+        PlanRoot::Update(UpdatePlan { source: ChangeSource::Join(source), returning, .. }) => {
+            ("UPDATE", (&source.table, &source.plan, source.first), returning)
+        }
+        PlanRoot::Delete(DeletePlan { source: ChangeSource::Join(source), returning }) => {
+            ("DELETE", (&source.table, &source.plan, source.first), returning)
         }
         _ => unreachable!("the binder makes no other change of a view"),
     };
     run.context.open.check_writable_in(&view.schema, verb.trim_end_matches(" 0"))?;
-    let ((event, assignments), columns) = (root.events()[0], first..first + view.columns.len());
+    let (event, assignments) = root.events()[0];
+    let columns = first..first + view.columns.len();
     let mut changed = Changed::default();
     let access = TableAccess::new(Rc::clone(view));
     let given = Vec::from_iter(
         assigned_columns(assignments, first).filter_map(|(at, is_given)| is_given.then_some(at)),
     );
     for mut wide in collect(&mut build(plan), run).await? {
+        // Compute the new row from the old one and the assignments.
         let old = &wide[columns.clone()];
         let mut new = old.to_vec();
         run.assign(assignments, &wide, &mut new).await?;
         let update = (event != TriggerKind::INSERT).then_some((old, &given[..]));
         restrict_for_triggers(&access, &run.context, &mut new, update).await?;
-        let (old, given) = (
-            (event != TriggerKind::INSERT).then_some(old),
-            (event != TriggerKind::DELETE).then_some(&mut new[..]),
-        );
+        // An INSERT has no old row, and a DELETE no new one. Only rows that the triggers accept are counted.
+        let old = (event != TriggerKind::INSERT).then_some(old);
+        let given = (event != TriggerKind::DELETE).then_some(&mut new[..]);
         if trigger::fire(view, event | TriggerKind::ROW, &[], old, given, &run.context).await? {
             // A view has no `xmin`.
-            let (old, stamp) =
-                (Vec::from_iter(wide.splice(columns.clone(), new)), RowStamp::default());
+            let old = Vec::from_iter(wide.splice(columns.clone(), new));
+            let stamp = RowStamp::default();
             let old = (event != TriggerKind::INSERT).then_some((&old[..], stamp));
             let new = (event != TriggerKind::DELETE).then_some(stamp);
             changed.add(returning.as_deref(), &wide, (old, new), run).await?;

@@ -54,7 +54,8 @@ impl<'a> Evaluator<'a> {
         mut store: impl FnMut(usize, Datum),
     ) -> Result<(), SqlError> {
         self.context.pause_if_spent().await;
-        let (began, mut done) = (work::total(), 0);
+        let began = work::total();
+        let mut done = 0;
         let attempt = self.attempt(|context| {
             for expr in exprs.clone() {
                 store(done, try_eval(expr, row, context, began)?);
@@ -133,7 +134,8 @@ impl<'a> Evaluator<'a> {
     /// Calls `evaluate` with the context for expressions. It cannot wait.
     #[inline]
     pub fn with<T>(self, evaluate: impl FnOnce(&EvalContext<'_>) -> T) -> T {
-        let (context, params) = (self.context, self.run.map(|run| run.params.borrow()));
+        let context = self.context;
+        let params = self.run.map(|run| run.params.borrow());
         work::charge(work::EXPRESSION);
         evaluate(&EvalContext {
             params: params.as_deref().map_or(&[], Vec::as_slice),

@@ -83,7 +83,9 @@ pub(crate) async fn check_new(
     new: &BTreeSet<Key>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (txn, prefix, mut groups) = (&context.open.txn, access.prefix(index.id), BTreeSet::new());
+    let txn = &context.open.txn;
+    let prefix = access.prefix(index.id);
+    let mut groups = BTreeSet::new();
     // A rewrite of the table has checked the entries with another prefix.
     for key in new.iter().filter(|key| key.0.starts_with(&prefix)) {
         context.tick(1).await;
@@ -156,10 +158,8 @@ async fn newest_conflict(
 ) -> Result<Option<Key>, SqlError> {
     let _view = context.open.txn.view_newest().await?;
     let group = &new[..group_width(index)];
-    let (all, place): (_, Key) = (
-        Span::prefix(access.index_prefix(index, group).into()),
-        access.index_prefix(index, new).into(),
-    );
+    let all = Span::prefix(access.index_prefix(index, group).into());
+    let place: Key = access.index_prefix(index, new).into();
     let rows_max = if is_disjoint(access, index) { 1 } else { limit::SCAN_ROWS_MAX };
     for (start, end, reverse) in [(all.start, place.clone(), true), (place, all.end, false)] {
         let mut left = (start < end).then_some(Span { start, end });
@@ -194,7 +194,8 @@ fn request(
     span: Span,
     context: &ExecContext,
 ) -> ScanRequest {
-    let (index_ref, route) = (access.index_ref(index.id), access.index_route(index, prefix));
+    let index_ref = access.index_ref(index.id);
+    let route = access.index_route(index, prefix);
     ScanRequest {
         index_ref,
         route,
@@ -247,8 +248,8 @@ pub async fn check_entries(
     new: Option<&BTreeSet<Key>>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (width, mut left) =
-        (group_width(index), Some(checked_span(access, index, prefix, new, context).await?));
+    let width = group_width(index);
+    let mut left = Some(checked_span(access, index, prefix, new, context).await?);
     // The entries of the current group, and their memory.
     let (mut added, mut others, mut bytes): (Vec<KeysAndRow>, Vec<KeysAndRow>, usize) =
         Default::default();
@@ -257,31 +258,35 @@ pub async fn check_entries(
         left = batch.resume;
         for found in batch.rows {
             context.tick(1).await;
-            let Some(own) = values(access, index, &found.key)? else { continue };
+            let Some(key_values) = values(access, index, &found.key)? else { continue };
+            // A new group begins if the leading keys differ, or if no earlier entry can overlap any more.
             let is_past = |(earlier, _): &KeysAndRow| {
-                is_disjoint(access, index) && matches!(conflicts(index, earlier, &own), Ok(false))
+                is_disjoint(access, index)
+                    && matches!(conflicts(index, earlier, &key_values), Ok(false))
             };
             if added
                 .first()
                 .or(others.first())
-                .is_some_and(|first| first.0[..width] != own[..width])
+                .is_some_and(|first| first.0[..width] != key_values[..width])
                 || added.iter().chain(&others).all(is_past)
             {
                 (added, others) = Default::default();
                 context.release(std::mem::take(&mut bytes));
             }
+            // Compare a new entry with all entries of its group, and an old entry only with the new ones.
             let is_new = new.is_none_or(|new| new.contains(&found.key));
-            let (size, own) = (row_bytes(&own) + found.row.len(), (own, found.row));
+            let size = row_bytes(&key_values) + found.row.len();
+            let entry = (key_values, found.row);
             for other in added.iter().chain(others.iter().take_while(|_| is_new)) {
                 context.tick(1).await;
-                if conflicts(index, &own.0, &other.0)? {
-                    let both = if is_new { [&own, other] } else { [other, &own] };
+                if conflicts(index, &entry.0, &other.0)? {
+                    let both = if is_new { [&entry, other] } else { [other, &entry] };
                     return Err(Box::pin(violation(access, index, both, context)).await?);
                 }
             }
             bytes += size;
             context.charge(size)?;
-            if is_new { added.push(own) } else { others.push(own) }
+            if is_new { added.push(entry) } else { others.push(entry) }
         }
     }
     context.release(bytes);
@@ -292,7 +297,9 @@ pub async fn check_entries(
 fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> Result<bool, SqlError> {
     for (operator, pair) in index.options.operators.iter().zip(one.iter().zip(other)) {
         let holds = match (operator.as_str(), pair) {
-            ("&&", (Datum::Compound(own), _)) if let Some(function) = overlap_function(own.oid) => {
+            ("&&", (Datum::Compound(shape), _))
+                if let Some(function) = overlap_function(shape.oid) =>
+            {
                 let call = Expr::Call {
                     function,
                     args: vec![Expr::Column(0), Expr::Column(1)],
@@ -302,7 +309,8 @@ fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> Result<bool, Sq
                     == Datum::Bool(true)
             }
             ("&&" | "-|-", (Datum::Compound(a), Datum::Compound(b))) => {
-                let (a, b) = (RangeValue::of(a), RangeValue::of(b));
+                let a = RangeValue::of(a);
+                let b = RangeValue::of(b);
                 !a.is_empty()
                     && !b.is_empty()
                     && if operator == "&&" {
@@ -355,7 +363,8 @@ async fn violation(
     let table = &access.descriptor;
     let new = shown_key(table, index, &written_keys(access, index, new, context).await?);
     let old = shown_key(table, index, &written_keys(access, index, old, context).await?);
-    let (name, is_shown) = (&index.name, context.may_show_key(table, index));
+    let name = &index.name;
+    let is_shown = context.may_show_key(table, index);
     let error = if index.is_key() {
         let message = format!("duplicate key value violates unique constraint \"{name}\"");
         let detail = is_shown.then(|| format!("Key {new} already exists."));

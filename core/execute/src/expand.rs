@@ -28,7 +28,8 @@ impl ExpandOp {
 
     /// Calls the functions for a row.
     async fn begin(&self, row: &Row, run: &PlanState) -> Result<Vec<Option<SetRows>>, SqlError> {
-        let (mut all, mut memory) = (Vec::with_capacity(self.calls.len()), RowMemory::default());
+        let mut all = Vec::with_capacity(self.calls.len());
+        let mut memory = RowMemory::default();
         for call in &self.calls {
             let args = run.values(&call.args, row).await?;
             // The function keeps its arguments, or the rows that it has made of them.
@@ -45,9 +46,9 @@ impl ExpandOp {
                 super::waiting::implementation(def.oid).filter(|_| !def.columns.is_empty());
             all.push(Some(
                 match waiting.filter(|_| !def.strict || !args.iter().any(Datum::is_null)) {
-                    Some(own) => {
-                        def.rows_of(&Box::pin(own.call(def.name, args, 0, &run.context)).await?)
-                    }
+                    Some(implementation) => def.rows_of(
+                        &Box::pin(implementation.call(def.name, args, 0, &run.context)).await?,
+                    ),
                     None => run.with(|context| functions::call_set(def, &args, context))?,
                 },
             ));
@@ -89,7 +90,8 @@ impl ExpandOp {
 impl Operator for ExpandOp {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
-            let (mut out, mut bytes) = (Vec::new(), 0);
+            let mut out = Vec::new();
+            let mut bytes = 0;
             while out.len() < run.batch_rows() && bytes < BATCH_BYTES_MAX {
                 work::charge(work::ROW);
                 run.context.pause_if_spent().await;

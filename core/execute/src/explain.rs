@@ -42,8 +42,12 @@ pub async fn explain(
     let has_summary = wanted.summary.unwrap_or(wanted.analyze && wanted.timing);
     let planned_at = if has_summary { fresh_time(context).await } else { began };
     let mut times = vec![("Planning Time", planned_at.since(began))];
+
+    // Run the statement with counters in its plan, and discard its rows.
     if wanted.analyze {
-        if let Some(plan) = Rc::get_mut(&mut planned).and_then(|own| Rc::get_mut(&mut own.plan)) {
+        if let Some(plan) =
+            Rc::get_mut(&mut planned).and_then(|planned| Rc::get_mut(&mut planned.plan))
+        {
             budget::bounded(|| {
                 plan.add_counters(wanted.timing || wanted.buffers);
                 Ok(())
@@ -57,6 +61,8 @@ pub async fn explain(
         }
         times.push(("Execution Time", fresh_time(context).await.since(planned_at)));
     }
+
+    // Collect the totals that follow the plan.
     let written = context.temporary_bytes.get().div_ceil(1_024);
     let times = times
         .into_iter()
@@ -68,6 +74,8 @@ pub async fn explain(
         .chain(times);
     let settings = wanted.settings.then(|| changed_settings(context));
     let Explain { costs, verbose, timing, buffers, .. } = *wanted;
+
+    // Render the plan as one document, or as one row for each line of text.
     budget::bounded(|| {
         let plan = optimize::explain_with(
             &planned.plan,
@@ -80,7 +88,10 @@ pub async fn explain(
         }
         let totals = totals.map(|(name, value, unit)| format!("{name}: {value} {unit}"));
         let listed = Vec::from_iter(
-            settings.iter().flatten().map(|(name, own)| format!("{name} = '{own}'")),
+            settings
+                .iter()
+                .flatten()
+                .map(|(name, setting_value)| format!("{name} = '{setting_value}'")),
         );
         let settings = (!listed.is_empty()).then(|| format!("Settings: {}", listed.join(", ")));
         Ok(plan
@@ -121,13 +132,14 @@ fn check_log(wanted: &Explain, planned: &Planned) -> Result<(), SqlError> {
 
 /// Returns the parameters that affect plans and differ from their defaults.
 fn changed_settings(context: &ExecContext) -> Vec<(&'static str, String)> {
-    let changed = context.settings().all().into_iter().filter(|own| own.value != own.default);
+    let changed =
+        context.settings().all().into_iter().filter(|setting| setting.value != setting.default);
     changed
-        .filter(|own| {
-            own.category.starts_with("Query Tuning")
-                || matches!(own.name, "search_path" | "work_mem")
+        .filter(|setting| {
+            setting.category.starts_with("Query Tuning")
+                || matches!(setting.name, "search_path" | "work_mem")
         })
-        .map(|own| (own.name, own.shown))
+        .map(|setting| (setting.name, setting.shown))
         .collect()
 }
 

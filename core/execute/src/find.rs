@@ -129,7 +129,8 @@ impl<'a> RowFinder<'a> {
         start: Option<Scanner>,
         run: &PlanState,
     ) -> Result<Vec<WideRow>, SqlError> {
-        let (txn, is_first) = (&run.context.open.txn, start.is_none());
+        let txn = &run.context.open.txn;
+        let is_first = start.is_none();
         // A locking scan may fail in a way that repeats the statement. That is only possible before the first write.
         let locks_all = is_first && locks_while_reading(source, run);
         let start = match start {
@@ -137,7 +138,8 @@ impl<'a> RowFinder<'a> {
             None => Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
         };
         for _ in 0..LOOKS_MAX {
-            let (mark, look) = (txn.mark_reads(), run.begin_look());
+            let mark = txn.mark_reads();
+            let look = run.begin_look();
             let mut scanner =
                 start.clone().locking(if locks_all { self.lock } else { LockMode::None });
             let (rows, has_more) = read_portion(&mut scanner, locks_all, run).await?;
@@ -184,7 +186,9 @@ async fn read_portion(
     is_locking: bool,
     run: &PlanState,
 ) -> Result<(Vec<OldRow>, bool), SqlError> {
-    let (mut all, mut bytes, mut batches) = (Vec::new(), 0, 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
+    let mut batches = 0;
     while let Some(rows) = scanner.next(run).await? {
         bytes += rows.iter().map(|row| row_bytes(&row.values)).sum::<usize>();
         batches += usize::from(is_locking);
@@ -202,7 +206,7 @@ fn locks_while_reading(source: &ModifySource, run: &PlanState) -> bool {
     // A locking scan repeats the statement if a row has changed. A subquery could then choose other rows.
     (source.scan.filter.is_none()
         && source.filter.is_none()
-        && source.subqueries.iter().all(|own| own.slot.is_none()))
+        && source.subqueries.iter().all(|subquery| subquery.slot.is_none()))
         || (run.context.open.is_autocommit() && 0 < run.context.open.replays)
 }
 
@@ -287,7 +291,8 @@ async fn locked(
     run: &PlanState,
 ) -> Result<Option<Vec<WideRow>>, SqlError> {
     let open = &run.context.open;
-    let (mut out, mut changed) = (Vec::with_capacity(rows.len()), Vec::new());
+    let mut out = Vec::with_capacity(rows.len());
+    let mut changed = Vec::new();
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
         let batch: Vec<WideRow> = rows.by_ref().take(limit::SCAN_ROWS_MAX).collect();
@@ -334,7 +339,8 @@ async fn joined(
 /// Returns each row of the table once, with the first row of the join in which it occurs.
 fn distinct(source: &JoinSource, rows: Vec<Row>) -> Result<Vec<WideRow>, SqlError> {
     let end = source.first + source.table.columns.len();
-    let (mut seen, mut out) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut out = Vec::new();
     for wide in rows {
         let Some(row) = wide.get(end).and_then(named_row) else {
             let message = "a row to change without its key";

@@ -58,7 +58,8 @@ impl WindowPartition {
             return Ok(0..self.rows.len());
         }
         if self.peers.end <= row {
-            let (group, mut position) = (self.group(row, run).await?, self.peers.end);
+            let group = self.group(row, run).await?;
+            let mut position = self.peers.end;
             self.peers.start = self.skip_groups(&mut position, group, run).await?;
             self.peers.end = self.skip_groups(&mut position, group + 1, run).await?;
         }
@@ -101,14 +102,15 @@ impl FrameBound {
         partition: &mut WindowPartition,
         run: &PlanState,
     ) -> Result<usize, SqlError> {
-        let (count, own) = (count_of(&self.offset), usize::from(self.is_end));
+        let count = count_of(&self.offset);
+        let end_shift = usize::from(self.is_end);
         let precedes = matches!(end, FrameEnd::Preceding(_));
         let shifted = |at: usize| match precedes {
-            true => (at + own).saturating_sub(count),
-            false => (at + own).saturating_add(count),
+            true => (at + end_shift).saturating_sub(count),
+            false => (at + end_shift).saturating_add(count),
         };
         match (unit, end) {
-            (_, FrameEnd::Unbounded) => Ok(own * partition.rows.len()),
+            (_, FrameEnd::Unbounded) => Ok(end_shift * partition.rows.len()),
             (FrameUnit::Rows, _) => Ok(shifted(row).min(partition.rows.len())),
             (_, FrameEnd::CurrentRow) => {
                 let peers = partition.peers(row, run).await?;
@@ -170,11 +172,11 @@ impl Frames {
             FrameExclusion::CurrentRow => row..row + 1,
             FrameExclusion::Group | FrameExclusion::Ties => partition.peers(row, run).await?,
         };
-        let own = match frame.exclusion {
+        let kept_row = match frame.exclusion {
             FrameExclusion::Ties if (start..end).contains(&row) => row..row + 1,
             _ => 0..0, // the row itself is omitted
         };
-        Ok([start..omitted.start.clamp(start, end), own, omitted.end.clamp(start, end)..end])
+        Ok([start..omitted.start.clamp(start, end), kept_row, omitted.end.clamp(start, end)..end])
     }
 }
 
@@ -236,10 +238,13 @@ fn moved_exactly(
         (Datum::Time(value), Datum::Interval(by)) => {
             return Ok(Datum::Time(time(*value, by.micros)));
         }
-        (Datum::Compound(own), Datum::Interval(by)) => {
+        (Datum::Compound(zoned_time), Datum::Interval(by)) => {
             return Ok(Compound::datum(
-                own.oid,
-                vec![Datum::Int8(time(own.number(0), by.micros)), own.parts[1].clone()],
+                zoned_time.oid,
+                vec![
+                    Datum::Int8(time(zoned_time.number(0), by.micros)),
+                    zoned_time.parts[1].clone(),
+                ],
             ));
         }
         (Datum::Date(_), _) => (2072, 2071),

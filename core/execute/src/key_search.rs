@@ -63,15 +63,15 @@ impl RowSearch {
         table: &TableAccess,
         run: &PlanState,
     ) -> Result<Self, SqlError> {
-        let mut own = Self {
+        let mut search = Self {
             test: RangeTest::In(0),
             ranges: Vec::new(),
             keys_max,
             parts: Vec::new(),
             actual: None,
         };
-        own.test = own.add(keys, table, run).await?;
-        Ok(own)
+        search.test = search.add(keys, table, run).await?;
+        Ok(search)
     }
 
     async fn add(
@@ -102,14 +102,13 @@ impl RowSearch {
                     ));
                 }
                 &KeySearch::Terms { index, key, operator, ref value } => {
-                    let own = &table.descriptor.indexes[index];
-                    let kind = own
-                        .options
-                        .term_kind(key, own.key_type(&table.descriptor, own.columns[key].column));
-                    let (kind, value) = (
-                        kind.expect("the planner has chosen a key with terms"),
-                        run.value(value).await?,
+                    let descriptor = &table.descriptor.indexes[index];
+                    let kind = descriptor.options.term_kind(
+                        key,
+                        descriptor.key_type(&table.descriptor, descriptor.columns[key].column),
                     );
+                    let kind = kind.expect("the planner has chosen a key with terms");
+                    let value = run.value(value).await?;
                     let query =
                         run.evaluator().with(|context| kind.query(operator, &value, context));
                     return Ok(self.add_terms(&query, index, key, table));
@@ -170,18 +169,23 @@ impl RowSearch {
         table: &TableAccess,
         run: &PlanState,
     ) -> Result<Step, SqlError> {
-        let (mut found, mut bytes, mut count, mut is_narrowed) =
-            (FoundKeys::new(), 0, FIRST_KEYS, false);
+        let mut found = FoundKeys::new();
+        let mut bytes = 0;
+        let mut count = FIRST_KEYS;
+        let mut is_narrowed = false;
         let counters = |index| table.scans(&run.context.services.common.statistics, Some(index));
         self.ranges.iter().for_each(|(index, _)| counters(*index).add(1, 0));
-        let all = self.actual.iter().flat_map(|own| &own.search);
-        let mut meters = Vec::from_iter(all.map(|own| RunMeter::new(own.clone(), 1)));
+        let all = self.actual.iter().flat_map(|actual| &actual.search);
+        let mut meters =
+            Vec::from_iter(all.map(|actual_rows| RunMeter::new(actual_rows.clone(), 1)));
+
+        // Read all ranges in rounds of growing size. `found` has the ranges in which each key was seen.
         loop {
             for (at, (index, steps)) in (0..).zip(&mut self.ranges) {
                 let mut left = count;
                 while 0 < left && bytes < BYTES_MAX && !steps.is_empty() {
                     let watch = match &self.actual {
-                        Some(own) => Stopwatch::start(&own.rows, &run.context).await,
+                        Some(actual) => Stopwatch::start(&actual.rows, &run.context).await,
                         None => None,
                     };
                     let keys = read_keys(steps, left.min(limit::SCAN_ROWS_MAX), table, run).await?;
@@ -204,10 +208,12 @@ impl RowSearch {
                     }
                 }
             }
+            // The search is narrowed when no unseen row can pass the test. Then the set of keys can only shrink.
             is_narrowed = !self.may_pass(&self.test, &[]);
             if is_narrowed {
                 found = self.passing(found, run).await;
             }
+            // Stop when another round would cost more than it saves, or at the memory limit.
             let open = self.ranges.iter().filter(|(_, steps)| !steps.is_empty()).count();
             count = count.saturating_mul(4);
             let is_enough = if is_narrowed {
@@ -220,10 +226,13 @@ impl RowSearch {
             }
         }
         run.context.release(bytes);
+
+        // Without a narrowed set, the whole table must be read.
         if !is_narrowed {
             return Ok(Step::all_rows(table));
         }
-        let (mut keys, mut routed) = (found.into_keys(), VecDeque::new());
+        let mut keys = found.into_keys();
+        let mut routed = VecDeque::new();
         while 0 < keys.len() {
             run.context.tick(keys.len().min(limit::KEYS_READ_MAX)).await;
             routed.extend(table.routed(keys.by_ref().take(limit::KEYS_READ_MAX).collect())?);
@@ -250,12 +259,18 @@ async fn read_keys(
     table: &TableAccess,
     run: &PlanState,
 ) -> Result<Vec<Key>, SqlError> {
-    let (txn, lock, wait) = (&run.context.open.txn, LockMode::None, run.context.facts.wait);
+    let txn = &run.context.open.txn;
+    let lock = LockMode::None;
+    let wait = run.context.facts.wait;
+
+    // The first step reads the entries of an index, or the rows of the table.
     let index = match steps.front() {
         Some(Step::Entries(index, _) | Step::EntrySpan(index, ..)) => Some(*index),
         _ => None,
     };
     let index_ref = index.map_or(table.rows(), |index| table.index_ref(index));
+
+    // Read a part of its keys or of its span. The step keeps the rest.
     let (found, has_ended) = match steps.front_mut() {
         Some(Step::Rows(keys) | Step::Entries(_, keys)) => {
             let first: Vec<_> = keys.drain(..rows_max.min(keys.len())).collect();
@@ -289,11 +304,11 @@ async fn read_keys(
     // A copy does not keep the whole batch of rows in memory.
     Ok(found
         .iter()
-        .map(|own| {
+        .map(|stored_row| {
             if index.is_some() {
-                table.row_key_of_entry(&own.row)
+                table.row_key_of_entry(&stored_row.row)
             } else {
-                own.key.0.to_vec().into()
+                stored_row.key.0.to_vec().into()
             }
         })
         .collect())

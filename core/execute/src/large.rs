@@ -29,27 +29,35 @@ pub async fn restore(
     needed: &[bool],
     context: ReadContext<'_>,
 ) -> Result<usize, SqlError> {
-    let (mut wanted, mut bytes, mut count) = (BTreeMap::<usize, Vec<_>>::new(), 0, 0);
+    // Collect the references of the needed columns, row by row, until their values reach the limit.
+    let mut wanted = BTreeMap::<usize, Vec<_>>::new();
+    let mut bytes = 0;
+    let mut count = 0;
     while count < rows.len() && bytes < limit::SCAN_BYTES_MAX {
-        for (at, own) in access.decoder.references(&rows[count].row).map_err(corrupted)? {
+        for (at, reference) in access.decoder.references(&rows[count].row).map_err(corrupted)? {
             if needed.get(at) != Some(&false) {
-                wanted.entry(at).or_default().push((count, own));
-                bytes += own.size_bytes();
+                wanted.entry(at).or_default().push((count, reference));
+                bytes += reference.size_bytes();
             }
         }
         count += 1;
     }
+
+    // Read the values, one column at a time.
     let mut loaded = BTreeMap::<usize, BTreeMap<usize, Bytes>>::new();
     for (at, all) in wanted {
         for some in all.chunks(limit::KEYS_READ_MAX) {
             let keys =
                 access.routed(some.iter().map(|(row, _)| rows[*row].key.clone()).collect())?;
-            let values = read(access, at, keys, some.iter().map(|own| own.1), context).await?;
+            let values =
+                read(access, at, keys, some.iter().map(|wanted| wanted.1), context).await?;
             some.iter().zip(values).for_each(|((row, _), value)| {
                 loaded.entry(*row).or_default().extend([(at, value)])
             });
         }
     }
+
+    // Replace the references in the rows by their values.
     for (row, values) in loaded {
         rows[row].row = access
             .decoder
@@ -88,10 +96,9 @@ async fn read(
     let ReadContext { txn, wait, command, .. } = context;
     let index_ref = access.index_ref(access.descriptor.columns[at].large_index());
     keys.iter_mut().for_each(|(key, _)| *key = access.large_key(at, key).1);
-    let (found, mut values) = (
-        txn.read_routed(index_ref, &keys, Locking { mode: LockMode::None, wait }, command).await?,
-        Vec::new(),
-    );
+    let found =
+        txn.read_routed(index_ref, &keys, Locking { mode: LockMode::None, wait }, command).await?;
+    let mut values = Vec::new();
     for ((key, found), reference) in keys.chunks(1).zip(found).zip(references) {
         let fits = |value: &Found| LargeReference::of(&value.row) == reference;
         let mut found = found.filter(fits);

@@ -93,7 +93,7 @@ impl LockOp {
             let catalog = run.context.catalog()?;
             let tables =
                 skipping().flat_map(|table| catalog.partition_tree(&table.access.descriptor));
-            let mut tables: BTreeSet<_> = tables.map(|own| own.id).collect();
+            let mut tables: BTreeSet<_> = tables.map(|table| table.id).collect();
             // A subquery or a join that also reads the table keeps its guarantee.
             let mut open = Vec::from_iter(run.plan.ctes.iter().chain([&self.input]));
             while let Some(node) = open.pop() {
@@ -101,7 +101,9 @@ impl LockOp {
                 if let PhysicalPlan::Scan(scan) = node
                     && !scan.row_ids
                 {
-                    catalog.partition_tree(&scan.table).for_each(|own| _ = tables.remove(&own.id));
+                    catalog
+                        .partition_tree(&scan.table)
+                        .for_each(|partition| _ = tables.remove(&partition.id));
                 }
             }
             let ids = rows
@@ -181,8 +183,8 @@ impl Table {
         rows: Vec<Row>,
         run: &PlanState,
     ) -> Result<Vec<Row>, SqlError> {
-        let (txn, locking) =
-            (&run.context.open.txn, lock_mode(self.lock, &self.access.descriptor, run)?);
+        let txn = &run.context.open.txn;
+        let locking = lock_mode(self.lock, &self.access.descriptor, run)?;
         let mut kept = Vec::with_capacity(rows.len());
         for row in rows {
             if let Some(OldRow { key, .. }) = row.get(self.column).and_then(named_row)

@@ -65,7 +65,8 @@ async fn row_by_row(
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
     let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
-    let (mut changed, mut seen) = (Changed::default(), BTreeSet::new());
+    let mut changed = Changed::default();
+    let mut seen = BTreeSet::new();
     let mut join = one_by_one(build(&plan.source.plan));
     while let Some(rows) = join.pull(run).await? {
         let chosen = choose(plan, rows, &mut seen, run).await?;
@@ -103,11 +104,13 @@ async fn choose<'a>(
     seen: &mut BTreeSet<Key>,
     run: &PlanState,
 ) -> Result<Chosen<'a>, SqlError> {
-    let (first, mut chosen) = (plan.source.first, Chosen::default());
+    let first = plan.source.first;
+    let mut chosen = Chosen::default();
     let end = first + plan.source.table.columns.len();
     for wide in rows {
         run.context.tick(1).await;
-        let (target, mut found) = (wide.get(end).and_then(named_row), None);
+        let target = wide.get(end).and_then(named_row);
+        let mut found = None;
         for action in plan.actions.iter().filter(|action| action.matched == target.is_some()) {
             if run.passes(action.condition.as_ref(), &wide).await? {
                 found = Some(action);
@@ -174,7 +177,7 @@ async fn perform(
             _ => continue, // skipped by a trigger
         }
         wide.splice(target.clone(), new);
-        let old = old.as_ref().map(|own| (&own.values[..], own.stamp));
+        let old = old.as_ref().map(|old_row| (&old_row.values[..], old_row.stamp));
         let new = (action.event != Some(TriggerKind::DELETE)).then_some(writer.last_stamp);
         changed.add(plan.returning.as_deref(), &wide, (old, new), run).await?;
     }

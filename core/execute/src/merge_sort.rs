@@ -51,7 +51,8 @@ async fn merged<T>(
     pause: impl AsyncFn(),
 ) -> Vec<T> {
     let mut out = Vec::with_capacity(left.len() + right.len());
-    let (mut left, mut right) = (left.into_iter().peekable(), right.into_iter().peekable());
+    let mut left = left.into_iter().peekable();
+    let mut right = right.into_iter().peekable();
     loop {
         let before = out.len();
         while out.len() < before + MERGED_ITEMS {

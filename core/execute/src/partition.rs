@@ -18,13 +18,17 @@ use std::rc::Rc;
 
 /// Returns the codec of a table. The catalog keeps it.
 pub fn access_in(catalog: &Catalog, table: &Rc<TableDescriptor>) -> Rc<TableAccess> {
-    let (mut all, key) = (catalog.compiled.borrow_mut(), (0, table.oid));
-    let known = all.get(&key).and_then(|own| Rc::clone(own).downcast::<TableAccess>().ok());
-    known.filter(|own| Rc::ptr_eq(&own.descriptor, table)).unwrap_or_else(|| {
-        let access = Rc::new(TableAccess::new(Rc::clone(table)));
-        all.insert(key, access.clone());
-        access
-    })
+    let mut all = catalog.compiled.borrow_mut();
+    let key = (0, table.oid);
+    let known =
+        all.get(&key).and_then(|compiled| Rc::clone(compiled).downcast::<TableAccess>().ok());
+    known.filter(|cached_access| Rc::ptr_eq(&cached_access.descriptor, table)).unwrap_or_else(
+        || {
+            let access = Rc::new(TableAccess::new(Rc::clone(table)));
+            all.insert(key, access.clone());
+            access
+        },
+    )
 }
 
 /// Returns the codec of the table that stores the row with a key. That is `access` itself, unless it has partitions.
@@ -38,8 +42,8 @@ pub(crate) fn holder(
         return Ok(Rc::clone(access));
     }
     let catalog = context.catalog()?;
-    let found = catalog.partition_tree(&access.descriptor).find(|own| stores(own, key));
-    found.map(|own| access_in(&catalog, own)).ok_or_else(changed_in_use)
+    let found = catalog.partition_tree(&access.descriptor).find(|partition| stores(partition, key));
+    found.map(|partition| access_in(&catalog, partition)).ok_or_else(changed_in_use)
 }
 
 pub(crate) fn stores(table: &TableDescriptor, key: &Key) -> bool {
@@ -59,11 +63,12 @@ pub(crate) async fn destination(
     row: &[Datum],
     context: &ExecContext,
 ) -> Result<Rc<TableAccess>, SqlError> {
-    let (mut access, mut row, catalog) =
-        (Rc::clone(access), Cow::Borrowed(row), context.catalog()?);
+    let mut access = Rc::clone(access);
+    let mut row = Cow::Borrowed(row);
+    let catalog = context.catalog()?;
     while access.descriptor.has_parts() {
         let oid = match access.descriptor.routing() {
-            Some(own) => part_for(&access, own, &row, context).await?,
+            Some(partitioning) => part_for(&access, partitioning, &row, context).await?,
             None => access.descriptor.oid,
         };
         let part = catalog.table_by_oid(oid).ok_or_else(changed_in_use)?;
@@ -77,23 +82,22 @@ pub(crate) async fn destination(
 
 async fn part_for(
     access: &TableAccess,
-    own: &Partitioning,
+    partitioning: &Partitioning,
     row: &[Datum],
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
-    let (table, key) = (
-        &access.descriptor,
-        constraints::keys(access, context, &own.key, row).await?.unwrap_or_default(),
-    );
-    own.find(&key).ok_or_else(|| {
+    let table = &access.descriptor;
+    let key = constraints::keys(access, context, &partitioning.key, row).await?.unwrap_or_default();
+    partitioning.find(&key).ok_or_else(|| {
         let shown = |(column, value): (&IndexColumn, _)| {
             (
-                shardforge_pg_catalog::key_text(context, table, &own.key, column, true),
-                shortened(value, own.key.key_type(table, column.column)),
+                shardforge_pg_catalog::key_text(context, table, &partitioning.key, column, true),
+                shortened(value, partitioning.key.key_type(table, column.column)),
             )
         };
-        let (names, values): (Vec<_>, Vec<_>) = own.key.columns.iter().zip(&key).map(shown).unzip();
-        let detail = context.may_show_key(table, &own.key).then(|| {
+        let (names, values): (Vec<_>, Vec<_>) =
+            partitioning.key.columns.iter().zip(&key).map(shown).unzip();
+        let detail = context.may_show_key(table, &partitioning.key).then(|| {
             format!(
                 "Partition key of the failing row contains ({}) = ({}).",
                 names.join(", "),
@@ -119,14 +123,15 @@ pub async fn is_within(
     let mut row = Cow::Borrowed(row);
     for part in catalog.ancestors(table) {
         if let Some(parent) = catalog.parent_of(part)
-            && let Some(own) = &parent.partitioning
+            && let Some(partitioning) = &parent.partitioning
         {
             if part.is_reordered() {
                 row = parent.row_from(part, &row).into();
             }
             let key =
-                constraints::keys(&access_in(&catalog, parent), context, &own.key, &row).await?;
-            if key.and_then(|key| own.find(&key)) != Some(part.oid) {
+                constraints::keys(&access_in(&catalog, parent), context, &partitioning.key, &row)
+                    .await?;
+            if key.and_then(|key| partitioning.find(&key)) != Some(part.oid) {
                 return Ok(false);
             }
         }
@@ -142,8 +147,8 @@ pub(crate) async fn check_bound(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let table = &access.descriptor;
-    if let Some(own) = &table.partitioning {
-        return part_for(access, own, row, context).await.map(drop);
+    if let Some(partitioning) = &table.partitioning {
+        return part_for(access, partitioning, row, context).await.map(drop);
     }
     check_within(table, command, row, context).await
 }

@@ -80,9 +80,9 @@ impl PlanFacts {
 
     /// Returns the schema in a name. `pg_temp` is the schema of the session's temporary objects.
     fn schema<'a>(&'a self, named: Option<&'a str>) -> Option<&'a str> {
-        let own = || self.search_path.iter().find(|schema| is_temporary(schema));
+        let temporary_schema = || self.search_path.iter().find(|schema| is_temporary(schema));
         match named {
-            Some(PG_TEMP) => own().map(String::as_str).or(named),
+            Some(PG_TEMP) => temporary_schema().map(String::as_str).or(named),
             _ => named,
         }
     }
@@ -161,7 +161,7 @@ impl PlanFacts {
                 || has_policies
                     && protections
                         .get(&(table.database, table.oid, None))
-                        .is_some_and(|own| own.row_security)
+                        .is_some_and(|protection| protection.row_security)
         };
         optimize::optimize(
             bound,
@@ -198,12 +198,12 @@ impl Names for PlanFacts {
             return Some(view.for_binder());
         }
         let found = self.catalog.relation(self.database.oid, &self.search_path, schema, name);
-        found.map(|own| self.for_binder(own))
+        found.map(|relation| self.for_binder(relation))
     }
 
     fn relation_by_oid(&self, oid: u32) -> Option<bind::Relation> {
-        let own = self.catalog.relation_by_oid(oid).map(|found| self.for_binder(found));
-        own.or_else(|| pg_catalog::view_by_oid(oid).map(pg_catalog::View::for_binder))
+        let user_relation = self.catalog.relation_by_oid(oid).map(|found| self.for_binder(found));
+        user_relation.or_else(|| pg_catalog::view_by_oid(oid).map(pg_catalog::View::for_binder))
     }
 
     fn user_type(&self, schema: Option<&str>, name: &str) -> Option<DataType> {
@@ -228,7 +228,8 @@ impl Names for PlanFacts {
     }
 
     fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
-        let (catalog, database) = (&*self.catalog, self.database.oid);
+        let catalog = &*self.catalog;
+        let database = self.database.oid;
         match catalog.schema(database, schema) {
             Some(found) if schema != self.temporary.schema() => {
                 Authority { catalog, database, role: self.role }
@@ -300,8 +301,8 @@ pub fn plan_declared(
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
     let (hints, declared) = parameters;
-    let rules = Vec::from_iter(declared.iter().map(|own| TypeRules {
-        collation: facts.catalog.domain_collation(own.domain),
+    let rules = Vec::from_iter(declared.iter().map(|declared_rules| TypeRules {
+        collation: facts.catalog.domain_collation(declared_rules.domain),
         ..TypeRules::default()
     }));
     plan_with(statement, hints, facts, (&|_| None, &rules, None, None))
@@ -336,6 +337,8 @@ fn bind_and_optimize(
     let (variables, rules, resolved, collation) = names;
     // Another cell may replace the statistics meanwhile.
     let epoch = facts.services.common.statistics.epoch();
+
+    // Bind and optimize. The recorder collects the tables, functions and privileges that the statement uses.
     let (tables, calls_writers, volatility, outputs) = Default::default();
     let names = Recorder {
         facts,
@@ -354,6 +357,8 @@ fn bind_and_optimize(
     let tables = names.tables.take();
     let plan = facts.optimize(bound, &names.needs.borrow());
     coverage::complete(&plan, &mut names.needs.borrow_mut())?;
+
+    // Derive the properties that decide how the statement runs.
     let may_read_target = !plan.changes.is_empty()
         || plan.root.target().is_some_and(|target| {
             Some('i') < names.volatility.get()
@@ -366,11 +371,21 @@ fn bind_and_optimize(
         PlanRoot::Query(_) => {
             !is_call || plan.fields.iter().any(|field| field.ty != DataType::Void)
         }
-        PlanRoot::Merge(merge) => merge.returning.iter().any(|own| own.values.is_some()),
-        PlanRoot::Insert(insert) => insert.returning.iter().any(|own| own.values.is_some()),
-        PlanRoot::Update(update) => update.returning.iter().any(|own| own.values.is_some()),
-        PlanRoot::Delete(delete) => delete.returning.iter().any(|own| own.values.is_some()),
+        PlanRoot::Merge(merge) => {
+            merge.returning.iter().any(|returning| returning.values.is_some())
+        }
+        PlanRoot::Insert(insert) => {
+            insert.returning.iter().any(|returning| returning.values.is_some())
+        }
+        PlanRoot::Update(update) => {
+            update.returning.iter().any(|returning| returning.values.is_some())
+        }
+        PlanRoot::Delete(delete) => {
+            delete.returning.iter().any(|returning| returning.values.is_some())
+        }
     };
+
+    // Every named table counts as read, unless the statement or one of its foreign keys writes it.
     let mut tables: BTreeMap<TableId, TableUse> =
         tables.into_iter().map(|id| (id, TableUse::Read)).collect();
     for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
@@ -379,7 +394,7 @@ fn bind_and_optimize(
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
         fields: has_result
-            .then(|| plan.fields[..plan.fields.partition_point(|own| !own.is_row_id())].into()),
+            .then(|| plan.fields[..plan.fields.partition_point(|field| !field.is_row_id())].into()),
         described: OnceCell::new(),
         bytes: budget::built_bytes() + path_bytes(&facts.search_path),
         needs: Rc::new(names.needs.take()),

@@ -231,7 +231,8 @@ async fn fetch(
     }
     let (key, route) = access.point(values);
     let wait = run.context.facts.wait;
-    let (txn, index_ref) = (&run.context.open.txn, access.rows());
+    let txn = &run.context.open.txn;
+    let index_ref = access.rows();
     let found = txn.get_one((index_ref, route, &key), lock, wait, run.command).await?;
     access.scans(&run.context.services.common.statistics, Some(0)).add(1, found.is_some().into());
     let Some(mut found) = found else { return Ok(Vec::new()) };

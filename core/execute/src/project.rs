@@ -85,7 +85,8 @@ impl Operator for ProjectOp {
             {
                 return Ok(Some(rows));
             }
-            let (mut out, mut bytes) = (Vec::with_capacity(rows.len()), 0);
+            let mut out = Vec::with_capacity(rows.len());
+            let mut bytes = 0;
             while out.len() < rows.len() && bytes < BATCH_BYTES_MAX {
                 let row = &rows[out.len()];
                 let values = run.values(&self.exprs, row).await?;

@@ -47,8 +47,8 @@ pub(crate) fn named_row(id: &Datum) -> Option<OldRow> {
     let Datum::Bytea(id) = id else { return None };
     let (stamp, rest) = id.split_first_chunk()?;
     let (version, key) = rest.split_first_chunk()?;
-    let version =
-        Some(Timestamp(u64::from_be_bytes(*version))).filter(|own| *own != Timestamp::ZERO);
+    let version = Some(Timestamp(u64::from_be_bytes(*version)))
+        .filter(|timestamp| *timestamp != Timestamp::ZERO);
     let stamp = RowStamp(u32::from_be_bytes(*stamp));
     Some(OldRow { key: key.to_vec().into(), version, stamp, values: Vec::new() })
 }

@@ -51,7 +51,8 @@ impl Future for Pulled<'_> {
 
     #[inline]
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
-        let (held, batch) = (self.held, Pin::new(&mut self.batch));
+        let held = self.held;
+        let batch = Pin::new(&mut self.batch);
         if !held.is_nested() {
             return batch.poll(task);
         }
@@ -93,7 +94,8 @@ impl PlanState {
         let mut params = context.parameters.to_vec();
         params.resize(params.len().max(plan.parameter_slots), Datum::Null);
         let ctes = Ctes::new(plan.ctes.len());
-        let (context, plan) = (Rc::clone(context), Rc::clone(plan));
+        let context = Rc::clone(context);
+        let plan = Rc::clone(plan);
         Self {
             command: context.nesting.command.get(),
             context,
@@ -138,7 +140,9 @@ impl PlanState {
     pub fn bare(context: &Rc<ExecContext>) -> Self {
         let rows = vec![Vec::new()];
         let root = PlanRoot::Query(PhysicalPlan::Values { rows, width: 0 });
-        let (fields, parameters, ctes) = (Vec::new(), Vec::new(), Vec::new());
+        let fields = Vec::new();
+        let parameters = Vec::new();
+        let ctes = Vec::new();
         let plan = Plan {
             lock: None,
             root,
@@ -218,7 +222,8 @@ impl PlanState {
 
     /// Keeps the rows that satisfy a filter.
     pub async fn retain(&self, filter: &Expr, rows: &mut Vec<Row>) -> Result<(), SqlError> {
-        let (mut seen, mut kept) = (0, 0);
+        let mut seen = 0;
+        let mut kept = 0;
         while seen < rows.len() {
             self.context.pause_if_spent().await;
             let attempt = self.evaluator().attempt(|context| {

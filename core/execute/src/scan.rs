@@ -167,7 +167,8 @@ impl Scanner {
     pub(crate) fn whole_rows(mut self) -> Self {
         (self.is_whole, self.has_arrays) = (true, self.access.has_arrays(&[]));
         if let Some(parts) = &mut self.partitions {
-            parts.all = parts.all.drain(..).map(|(own, rows)| (own.whole_rows(), rows)).collect();
+            parts.all =
+                parts.all.drain(..).map(|(scanner, rows)| (scanner.whole_rows(), rows)).collect();
         }
         self
     }
@@ -189,9 +190,15 @@ impl Scanner {
     ) -> Result<Self, SqlError> {
         let mut scanner = Self::idle(scan, access, Some(index), run)?;
         scanner.count_runs(scan, wanted.len());
-        if let Some(own) = access.descriptor.routing() {
-            scanner.partitions =
-                Some(PartitionScanners::lookup(scan, &access.descriptor, own, index, wanted, run)?);
+        if let Some(partitioning) = access.descriptor.routing() {
+            scanner.partitions = Some(PartitionScanners::lookup(
+                scan,
+                &access.descriptor,
+                partitioning,
+                index,
+                wanted,
+                run,
+            )?);
             return Ok(scanner);
         }
         let mut steps = KeySteps::new(access, index);
@@ -221,6 +228,8 @@ impl Scanner {
         if self.partitions.is_some() {
             return Box::pin(self.next_of_partitions(run)).await;
         }
+
+        // Continue with the rows left from the last call, or read those of the next step.
         let mut batch = std::mem::take(&mut self.undecoded);
         if batch.len() == 0 {
             let Some(step) = self.steps.pop_front() else { return Ok(None) };
@@ -232,6 +241,8 @@ impl Scanner {
         } else {
             run.context.pause_if_spent().await;
         }
+
+        // Restore the large values of the first rows. The last `later` rows stay for another call.
         let ahead = self.rows_ahead().min(batch.len());
         let is_incomplete = self.covering.is_none()
             && batch.as_slice()[..ahead].iter().any(|found| has_references(&found.row));
@@ -241,8 +252,11 @@ impl Scanner {
             } else {
                 ahead
             };
+
+        // Decode and filter the rows.
         let mut rows = Vec::with_capacity(if self.is_one_by_one { 1 } else { batch.len() });
-        let (held, mut bytes) = (&run.context.nesting.held, 0);
+        let held = &run.context.nesting.held;
+        let mut bytes = 0;
         // The stored rows, and their decoded copies.
         held.note_batch(|| batch.as_slice().iter().map(|found| 2 * found.row.len()).sum());
         while self.left != Some(0)
@@ -260,6 +274,7 @@ impl Scanner {
                 held.note_batch(|| bytes);
             }
             if run.passes(self.filter.as_ref(), &values).await? {
+                // Only the columns of the filter were decoded so far.
                 if self.filter_columns.is_some() {
                     self.decoded.update(|count| count - 1);
                     values = self.decode(&found.row)?;
@@ -271,6 +286,8 @@ impl Scanner {
             }
         }
         work::charge_bytes(bytes);
+
+        // Keep the rest of the batch. After a whole batch, choose by its selectivity how to decode the next one.
         if 0 < batch.len() {
             self.undecoded = batch;
         } else if SELECTIVE_ROWS_MIN <= ahead {
@@ -290,7 +307,8 @@ impl Scanner {
 
     fn choose_decoding(&mut self, is_selective: bool) {
         let filter = self.filter.as_ref().filter(|_| is_selective && self.covering.is_none());
-        self.filter_columns = filter.map(|own| Vec::from_iter(BTreeSet::from_iter(own.columns())));
+        self.filter_columns =
+            filter.map(|condition| Vec::from_iter(BTreeSet::from_iter(condition.columns())));
     }
 
     fn decode_filtered(&self, row: &[u8], wanted: &[usize]) -> Result<Row, SqlError> {
@@ -307,6 +325,7 @@ impl Scanner {
     }
 
     async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {
+        // A step reads one batch. Its unread rest returns to the front of the queue.
         match step {
             Step::Span(..) | Step::EntrySpan(..) if self.has_more_spans() => {
                 Box::pin(self.read_spans(step, run)).await
@@ -347,6 +366,7 @@ impl Scanner {
                     let rows = self.rows_of(index, batch.rows, run).await?;
                     return Ok(self.without_dropped(rows));
                 }
+                // Drop the entries that are not needed before their rows are fetched.
                 let mut entries = self.without_dropped(batch.rows);
                 if let (Some(left), None, LockMode::None) = (self.left, &self.filter, self.lock) {
                     entries.truncate(left);
@@ -354,7 +374,9 @@ impl Scanner {
                 self.rows_of(index, entries, run).await
             }
             Step::Skip(skip) => Box::pin(self.skip(skip, run)).await.map(|()| Vec::new()),
-            Step::Nearest(own) => Box::pin(self.next_round(own, run)).await.map(|()| Vec::new()),
+            Step::Nearest(nearest) => {
+                Box::pin(self.next_round(nearest, run)).await.map(|()| Vec::new())
+            }
             Step::Search(search) => {
                 self.steps.push_front(Box::pin(search.run(&self.access, run)).await?);
                 Ok(Vec::new())
@@ -442,7 +464,9 @@ impl Scanner {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (txn, index_ref, lock) = (&run.context.open.txn, self.access.rows(), self.lock);
+        let txn = &run.context.open.txn;
+        let index_ref = self.access.rows();
+        let lock = self.lock;
         let found = if txn.has_several_shards() {
             self.get(index_ref, &self.access.routed(keys)?, lock, run).await?
         } else {
@@ -518,7 +542,9 @@ impl Scanner {
         route: Route,
         lock: LockMode,
     ) -> ScanRequest {
-        let (reverse, wait, rows_max) = (self.reverse, self.wait, self.rows_max());
+        let reverse = self.reverse;
+        let wait = self.wait;
+        let rows_max = self.rows_max();
         ScanRequest { index_ref, route, span, reverse, rows_max, lock, wait }
     }
 

@@ -69,6 +69,8 @@ pub(crate) fn range(
     };
     // If the column is descending, the span begins with the highest value.
     let (first, last) = if descending { (high, low) } else { (low, high) };
+
+    // The flag of a bound is set if it is inclusive. An open end uses the tags of keys to exclude NULL.
     let begin = match first {
         Some((value, true)) => encoded(value),
         Some((value, false)) => after(encoded(value)),

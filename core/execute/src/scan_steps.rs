@@ -154,7 +154,8 @@ impl<'a> KeySteps<'a> {
 
     /// Adds a list, unless it is known or contains NULL.
     pub(crate) fn push(&mut self, values: &[Datum]) {
-        let (table, index) = (self.table, self.index);
+        let table = self.table;
+        let index = self.index;
         if values.iter().any(Datum::is_null) {
             return;
         }
@@ -196,14 +197,15 @@ pub(crate) async fn steps_of(
         ))]
         .into()),
         Access::Points { index, keys } | Access::Prefixes { index, prefixes: keys } => {
-            let mut own = KeySteps::new(table, *index);
+            let mut key_steps = KeySteps::new(table, *index);
             for key in keys {
-                own.push(&run.values(key, &[]).await?);
+                key_steps.push(&run.values(key, &[]).await?);
             }
-            Ok(own.steps)
+            Ok(key_steps.steps)
         }
         &Access::Nearest { index, ref value, ref distance } => {
-            let (value, distance) = (run.value(value).await?, (**distance).clone());
+            let value = run.value(value).await?;
+            let distance = (**distance).clone();
             let (count, found, is_exact, last) = Default::default();
             Ok([Step::Nearest(Box::new(NearestRows {
                 index,
@@ -217,17 +219,19 @@ pub(crate) async fn steps_of(
             .into())
         }
         Access::AnyOf { index, prefix, array } => {
-            let (mut own, mut values) =
-                (KeySteps::new(table, *index), run.values(prefix, &[]).await?);
-            let ty = own.index.key_type(&table.descriptor, own.index.columns[prefix.len()].column);
-            let Datum::Array(array) = run.value(array).await? else { return Ok(own.steps) };
+            let mut key_steps = KeySteps::new(table, *index);
+            let mut values = run.values(prefix, &[]).await?;
+            let ty = key_steps
+                .index
+                .key_type(&table.descriptor, key_steps.index.columns[prefix.len()].column);
+            let Datum::Array(array) = run.value(array).await? else { return Ok(key_steps.steps) };
             for value in array.items.iter().filter_map(|item| key_value(item, ty)) {
                 run.context.tick(2).await;
                 values.push(value);
-                own.push(&values);
+                key_steps.push(&values);
                 values.pop();
             }
-            Ok(own.steps)
+            Ok(key_steps.steps)
         }
     }
 }
@@ -238,7 +242,8 @@ async fn address_step(
     table: &TableAccess,
     run: &PlanState,
 ) -> Result<Step, SqlError> {
-    let (value, mut all) = (run.value(value).await?, BTreeSet::new());
+    let value = run.value(value).await?;
+    let mut all = BTreeSet::new();
     let addresses = if let Datum::Array(array) = &value {
         &array.items[..]
     } else {
@@ -266,10 +271,8 @@ async fn range_step(
     {
         return Ok(None);
     }
-    let (mut values, index) = (
-        RangeValues { prefix, bounds, not_null: range.not_null },
-        &table.descriptor.indexes[range.index],
-    );
+    let mut values = RangeValues { prefix, bounds, not_null: range.not_null };
+    let index = &table.descriptor.indexes[range.index];
     if !range.skips {
         return Ok(values.step(table, index));
     }

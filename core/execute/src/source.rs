@@ -23,7 +23,8 @@ impl Operator for ValuesOp {
                 return Ok(None);
             }
             let count = self.rows.len().min(run.batch_rows());
-            let (mut rows, mut bytes) = (Vec::with_capacity(count), 0);
+            let mut rows = Vec::with_capacity(count);
+            let mut bytes = 0;
             while let Some(exprs) = self.rows.pop_front() {
                 let row = run.values(&exprs, &[]).await?;
                 bytes += if self.rows.is_empty() { 0 } else { row_bytes(&row) };

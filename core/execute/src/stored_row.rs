@@ -23,13 +23,15 @@ pub(crate) async fn lock_rows(
     if !access.descriptor.has_parts() {
         return access.lock(txn, keys, locking, command).await;
     }
-    let (mut order, mut all) = (Vec::from_iter(0..keys.len()), vec![None; keys.len()]);
+    let mut order = Vec::from_iter(0..keys.len());
+    let mut all = vec![None; keys.len()];
     let table = |at: &usize| keys[*at].0.first_chunk::<4>();
     order.sort_by_key(table);
     for group in order.chunk_by(|a, b| table(a) == table(b)) {
-        let own = group.iter().map(|at| keys[*at].clone()).collect();
-        let found =
-            holder(access, &keys[group[0]], context)?.lock(txn, own, locking, command).await?;
+        let group_keys = group.iter().map(|at| keys[*at].clone()).collect();
+        let found = holder(access, &keys[group[0]], context)?
+            .lock(txn, group_keys, locking, command)
+            .await?;
         group.iter().zip(found).for_each(|(at, found)| all[*at] = found);
     }
     Ok(all)

@@ -45,7 +45,8 @@ impl Operator for ApplyOp {
                 rest => rest,
             };
             let Some(mut rows) = next else { return Ok(None) };
-            let (mut done, mut bytes) = (0, 0);
+            let mut done = 0;
+            let mut bytes = 0;
             while done < rows.len() && bytes < BATCH_BYTES_MAX {
                 self.subqueries.append(&mut rows[done], run).await?;
                 bytes += row_bytes(&rows[done]);
@@ -98,6 +99,7 @@ impl Subqueries {
         let mut memory = RowMemory::default();
         self.count += 1;
         for (at, subquery) in self.all.iter().enumerate() {
+            // A deferred subquery runs when an expression needs it. Its column holds only the number of the row.
             if subquery.is_deferred {
                 if self.count == 1 {
                     register(&self.all, at, run);
@@ -109,13 +111,16 @@ impl Subqueries {
                 SubqueryKind::Compare { left, .. } => run.evaluator().value(left, row).await?,
                 _ => Datum::Null, // only a comparison has a left side
             };
-            let ((once, memo), mut key) = (&mut self.once[at], Row::new());
+            // Pass the outer values as parameters. With the left side, they are the key of memoized results.
+            let (once, memo) = &mut self.once[at];
+            let mut key = Row::new();
             for (slot, expr) in &subquery.outer {
                 let value = run.evaluator().value(expr, row).await?;
                 key.extend(subquery.memoizes.then(|| value.clone()));
                 run.set_param(*slot, value);
             }
             key.extend(subquery.memoizes.then(|| left.clone()));
+            // Reuse the result for an equal key, or run the subquery.
             let value = match memo.get(&key) {
                 Some(known) => known[0][0].clone(),
                 None => {
@@ -163,6 +168,7 @@ impl DeferredSubquery for Deferred {
                 }
                 run.release_stored(self.bytes.take());
             }
+            // The operands are the number of the row, the outer values, and the left side of a comparison.
             for ((slot, _), value) in subquery.outer.iter().zip(&operands[1..]) {
                 run.set_param(*slot, value.clone());
             }
@@ -170,6 +176,7 @@ impl DeferredSubquery for Deferred {
             let mut once = self.once.take();
             let is_known = once.is_some();
             let value = computed(subquery, left, &mut once, run).await?;
+            // Count the memory of what is newly kept: the rows of a subquery that runs once, or else the last result.
             let bytes = match &once {
                 Some(_) if is_known => 0,
                 Some(rows) => bytes_of(rows),
@@ -181,7 +188,7 @@ impl DeferredSubquery for Deferred {
                 }
             };
             self.once.set(once);
-            self.bytes.update(|own| own + bytes);
+            self.bytes.update(|held_bytes| held_bytes + bytes);
             run.ctes.bytes.update(|all| all + bytes);
             Ok(value)
         })

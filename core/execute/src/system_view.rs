@@ -55,7 +55,7 @@ fn plain_column(mut expr: &Expr) -> Option<usize> {
 fn only_match(pattern: &str) -> Option<&str> {
     let inner = pattern.strip_prefix('^')?.strip_suffix('$')?;
     let word = inner.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(inner);
-    word.chars().all(|own| own.is_alphanumeric() || own == '_').then_some(word)
+    word.chars().all(|character| character.is_alphanumeric() || character == '_').then_some(word)
 }
 
 /// Returns a column and its values, if a condition allows only those.
@@ -209,7 +209,9 @@ fn breadth(plan: &PhysicalPlan, levels: usize) -> Breadth {
         PhysicalPlan::ViewScan { schema, name, filter, joined, width } => {
             let view = pg_catalog::view(schema, name);
             let is_key = |column| view.is_some_and(|view| pg_catalog::is_key(view, column));
-            if !joined.is_empty() || restrictions(filter.as_ref()).any(|own| is_key(own.0)) {
+            if !joined.is_empty()
+                || restrictions(filter.as_ref()).any(|restriction| is_key(restriction.0))
+            {
                 Breadth::Keyed
             } else if (0..*width).any(is_key) {
                 filter.as_ref().map_or(Breadth::Whole, |_| Breadth::Filtered)
@@ -220,7 +222,7 @@ fn breadth(plan: &PhysicalPlan, levels: usize) -> Breadth {
         PhysicalPlan::HashJoin { kind: JoinType::Inner | JoinType::Semi, left, right, .. } => {
             breadth(left, levels - 1).min(breadth(right, levels - 1))
         }
-        _ => plan.inputs().first().map_or(Breadth::Fixed, |own| breadth(own, levels - 1)),
+        _ => plan.inputs().first().map_or(Breadth::Fixed, |input| breadth(input, levels - 1)),
     }
 }
 
@@ -247,13 +249,13 @@ impl KeyPassing {
         };
         let ways = firsts.map(|first: usize| {
             let pairs = keys[first].iter().zip(keys[1 - first]);
-            let columns = pairs.filter_map(|(own, other)| {
-                plain_column(own).zip(view_key(sides[1 - first], other))
+            let columns = pairs.filter_map(|(first_key, other)| {
+                plain_column(first_key).zip(view_key(sides[1 - first], other))
             });
             Self { first, columns: columns.collect() }
         });
-        ways.filter(|own| !own.columns.is_empty())
-            .min_by_key(|own| breadth(sides[own.first], LEVELS_MAX))
+        ways.filter(|passing| !passing.columns.is_empty())
+            .min_by_key(|passing| breadth(sides[passing.first], LEVELS_MAX))
     }
 
     /// Returns the operators of both sides.
@@ -262,12 +264,18 @@ impl KeyPassing {
         sides: [&PhysicalPlan; 2],
         run: &PlanState,
     ) -> Result<[BoxOperator; 2], SqlError> {
-        let (mut first, mut second) = (build(sides[self.first]), sides[1 - self.first].clone());
-        let (mut rows, mut bytes) = (Vec::<Row>::new(), 0);
+        let mut first = build(sides[self.first]);
+        let mut second = sides[1 - self.first].clone();
+        let mut rows = Vec::<Row>::new();
+        let mut bytes = 0;
         while rows.len() <= VALUES_MAX && bytes <= BATCH_BYTES_MAX {
             let Some(batch) = first.pull(run).await? else {
-                for (own, other) in &self.columns {
-                    narrow(&mut second, *other, rows.iter().map(|row| row[*own].clone()).collect());
+                for (first_column, other) in &self.columns {
+                    narrow(
+                        &mut second,
+                        *other,
+                        rows.iter().map(|row| row[*first_column].clone()).collect(),
+                    );
                 }
                 break;
             };

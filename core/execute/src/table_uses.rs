@@ -50,12 +50,15 @@ pub(crate) fn add_written(
     let removes = first.has_parts()
         || !first.triggers.is_empty()
         || events.iter().any(|(event, _)| *event == TriggerKind::DELETE);
-    let (mut visited, mut visited_keys, mut visited_targets) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut visited = BTreeSet::new();
+    let mut visited_keys = BTreeSet::new();
+    let mut visited_targets = BTreeSet::new();
     let is_assigned = |id: &u16| {
         let columns = assigned.clone().filter_map(|(at, _)| first.columns.get(*at));
         columns.clone().any(|column| column.id == *id)
     };
+
+    // Follow the written tables transitively. The partitions of a written table are written too.
     let mut written = vec![Rc::clone(first)];
     while let Some(table) = written.pop() {
         tables.insert(table.id, TableUse::Write);
@@ -64,20 +67,22 @@ pub(crate) fn add_written(
         }
         written.extend(catalog.partition_tree(&table).skip(1).cloned());
         let mut read = |table| {
-            for own in catalog.partition_tree(table) {
-                tables.entry(own.id).or_insert(TableUse::Read);
+            for partition in catalog.partition_tree(table) {
+                tables.entry(partition.id).or_insert(TableUse::Read);
             }
         };
+        // The tables that its foreign keys refer to are read.
         table
             .foreign_keys
             .iter()
             .filter(|key| visited_keys.insert(key.table))
             .filter_map(|key| catalog.table_by_oid(key.table))
             .for_each(&mut read);
+        // A table that refers to it or to an ancestor is written if the key's action changes rows, and otherwise read.
         for (child, at) in catalog
             .ancestors(&table)
-            .filter(|own| visited_targets.insert(own.oid))
-            .flat_map(|own| catalog.references_to(own.oid))
+            .filter(|ancestor| visited_targets.insert(ancestor.oid))
+            .flat_map(|ancestor| catalog.references_to(ancestor.oid))
         {
             let key = &child.foreign_keys[*at];
             if key.table == first.oid && !removes && !key.referenced.iter().any(is_assigned) {

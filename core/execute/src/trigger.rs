@@ -24,7 +24,7 @@ pub fn has_any(table: &Rc<TableDescriptor>, context: &ExecContext) -> bool {
     !table.triggers.is_empty()
         || table.has_parts()
             && context.catalog().is_ok_and(|catalog| {
-                catalog.partition_tree(table).any(|own| !own.triggers.is_empty())
+                catalog.partition_tree(table).any(|partition| !partition.triggers.is_empty())
             })
 }
 
@@ -39,7 +39,7 @@ pub fn prepare(table: &Rc<TableDescriptor>, context: &ExecContext) {
                 .nesting
                 .tables
                 .borrow_mut()
-                .extend(catalog.partition_tree(table).map(|own| own.id));
+                .extend(catalog.partition_tree(table).map(|partition| partition.id));
         }
         context.nesting.tables.borrow_mut().push(table.id);
     }
@@ -60,10 +60,11 @@ pub async fn fire_statement(
         order.reverse();
     }
     for event in order {
-        let own = || events.iter().filter(|(own, _)| *own == event);
-        if own().next().is_some() && is_due(table, event | timing, context) {
-            let assigned = own().flat_map(|(_, values)| *values).map(|(at, _)| *at);
-            let names_columns = table.triggers.iter().any(|own| !own.columns.is_empty());
+        let matching_events =
+            || events.iter().filter(|(statement_event, _)| *statement_event == event);
+        if matching_events().next().is_some() && is_due(table, event | timing, context) {
+            let assigned = matching_events().flat_map(|(_, values)| *values).map(|(at, _)| *at);
+            let names_columns = table.triggers.iter().any(|trigger| !trigger.columns.is_empty());
             let assigned = match event == TriggerKind::UPDATE && names_columns {
                 true => updated_columns(&TableAccess::new(Rc::clone(table)), context, assigned)?,
                 false => Vec::new(),
@@ -153,17 +154,19 @@ pub fn capture(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     for (side, row) in rows.into_iter().enumerate() {
-        let is_needed = table
-            .triggers
-            .iter()
-            .any(|own| own.enabled && own.kind.has(event) && own.clauses.tables[side].is_some());
+        let is_needed = table.triggers.iter().any(|trigger| {
+            trigger.enabled && trigger.kind.has(event) && trigger.clauses.tables[side].is_some()
+        });
         let Some(row) = row.filter(|_| is_needed) else { continue };
         context.charge(row_bytes(row))?;
         let mut all = context.nesting.transitions.borrow_mut();
-        let at = all.iter().position(|own| own.0 == (table.oid, event)).unwrap_or_else(|| {
-            all.push(((table.oid, event), Default::default()));
-            all.len() - 1
-        });
+        let at = all
+            .iter()
+            .position(|transition| transition.0 == (table.oid, event))
+            .unwrap_or_else(|| {
+                all.push(((table.oid, event), Default::default()));
+                all.len() - 1
+            });
         let kept = &mut all[at].1[side];
         let ty = if let Some(Datum::Record(first)) = kept.first() {
             first.ty.clone()
@@ -177,10 +180,11 @@ pub fn capture(
 
 /// Runs the AFTER triggers of a statement, and passes the deferred ones to its transaction.
 pub async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
-    let (mut rows, mut arrays) =
-        (context.nesting.transitions.take(), std::collections::BTreeMap::new());
+    let mut rows = context.nesting.transitions.take();
+    let mut arrays = std::collections::BTreeMap::new();
     context.nesting.begun_events.take();
     for mut due in context.nesting.events.take() {
+        // A deferred event moves to the transaction, and counts towards its memory.
         if is_deferred(&due, &context.open.constraint_modes().borrow()) {
             let mut memory = KeptMemory::new(&context.facts.objects);
             memory.add(
@@ -195,17 +199,19 @@ pub async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
             });
             continue;
         }
+        // Build the transition tables once for each table and event. All its triggers share them.
         if due.table.triggers[due.trigger].clauses.tables != [None, None] {
             let key = (due.table.oid, due.event);
-            let tables = arrays.entry(key).or_insert_with(|| {
-                let own =
-                    rows.iter_mut().find(|own| own.0 == key).map(|own| std::mem::take(&mut own.1));
-                Rc::new(
-                    own.unwrap_or_default().map(|rows| {
+            let tables =
+                arrays.entry(key).or_insert_with(|| {
+                    let captured_rows = rows
+                        .iter_mut()
+                        .find(|transition| transition.0 == key)
+                        .map(|transition| std::mem::take(&mut transition.1));
+                    Rc::new(captured_rows.unwrap_or_default().map(|rows| {
                         Datum::array(DataType::Row(row_type(&due.table, context)), rows)
-                    }),
-                )
-            });
+                    }))
+                });
             due.tables = Some(Rc::clone(tables));
         }
         run(&due, context).await?;
@@ -252,7 +258,11 @@ pub async fn fire_deferred(modes: &ConstraintModes, context: &ExecContext) -> Re
     let state = &context.open.routines;
     context.allow_nested_writes();
     for at in 0_usize.. {
-        let next = state.borrow().events.get(at).map(|own| (Rc::clone(&own.event), own.has_fired));
+        let next = state
+            .borrow()
+            .events
+            .get(at)
+            .map(|pending| (Rc::clone(&pending.event), pending.has_fired));
         let Some((due, has_fired)) = next else { break };
         context.tick(1).await;
         if has_fired || is_deferred(&due, modes) {
@@ -273,7 +283,7 @@ pub fn check_no_events(table: &TableDescriptor, context: &ExecContext) -> Result
         .borrow()
         .events
         .iter()
-        .any(|own| !own.has_fired && own.event.table.oid == table.oid)
+        .any(|pending| !pending.has_fired && pending.event.table.oid == table.oid)
     {
         let message =
             format!("cannot change table \"{}\" because it has pending trigger events", table.name);

@@ -45,15 +45,17 @@ impl<'a> VectorSearch<'a> {
         command: CommandNumber,
         context: &'a ExecContext,
     ) -> Option<Self> {
-        let (services, open) = (&context.services, &context.open);
-        let own = open.txn.own_keys(&table.span(IndexId(0))).filter(|_| !open.has_own_catalog())?;
+        let services = &context.services;
+        let open = &context.open;
+        let written_keys =
+            open.txn.own_keys(&table.span(IndexId(0))).filter(|_| !open.has_own_catalog())?;
         let cached = services.common.vectors.open(
             &table.descriptor,
             index,
             services.analytic().vector_bytes,
             &services.clock,
         )?;
-        Some(Self { table, index, context, command, cached, written_keys: own })
+        Some(Self { table, index, context, command, cached, written_keys })
     }
 
     /// Returns the keys of up to `count` rows, the nearest one first. Returns none if the graph is of no use.
@@ -64,13 +66,18 @@ impl<'a> VectorSearch<'a> {
         is_exact: bool,
     ) -> Result<Vec<Key>, SqlError> {
         let Some(point) = self.point_of(value) else { return Ok(Vec::new()) };
-        let (txn, services, cached) =
-            (&self.context.open.txn, &self.context.services, &self.cached);
-        let (rows, span) = (self.table.rows(), self.table.span(IndexId(0)));
+        let txn = &self.context.open.txn;
+        let services = &self.context.services;
+        let cached = &self.cached;
+        let rows = self.table.rows();
+        let span = self.table.span(IndexId(0));
         let written = txn.written_since(rows, &span, cached.valid.get().1, self.command).await?;
-        let (at, mut unread) =
-            (txn.timestamp_of(self.command), cached.unread.lock(&services.source.cells).await);
-        let ((first, last), mut apart) = (cached.valid.get(), self.written_keys.clone());
+        let at = txn.timestamp_of(self.command);
+        let mut unread = cached.unread.lock(&services.source.cells).await;
+        let (first, last) = cached.valid.get();
+        let mut apart = self.written_keys.clone();
+
+        // If the snapshot is not older than the graph, mark the rows written since then as unread.
         if last <= at {
             let keys = written.since(&span, last);
             cached
@@ -81,6 +88,9 @@ impl<'a> VectorSearch<'a> {
                 None => *unread = UnreadRows { span: Some(span.clone()), keys: BTreeSet::new() },
             }
         }
+
+        // An older snapshot cannot use the points of changed rows, so their keys are set apart.
+        // Any other snapshot reads the unread rows into the graph.
         if at < first {
             let later = txn.written_since(rows, &span, at, self.command).await?.since(&span, at);
             let Some(later) = later.filter(|_| unread.span.is_none()) else {
@@ -94,13 +104,18 @@ impl<'a> VectorSearch<'a> {
         if services.analytic().large_rows <= cached.graph.size.get().points {
             cached.link(&services.clock);
         }
+
+        // Search for additional points, because those of the keys set apart are dropped.
         let mut found = cached.graph.search(&point, count + apart.len(), is_exact).await;
         drop(unread);
         found.retain(|(_, key)| !apart.contains(key));
+
+        // Rank the rows that were set apart by their values in this snapshot.
         for keys in Vec::from_iter(apart).chunks(limit::KEYS_READ_MAX) {
             let all = Box::pin(self.points_at(keys)).await?;
             found.extend(
-                all.into_iter().map(|(key, own)| (cached.graph.metric.rank(&point, &own), key)),
+                all.into_iter()
+                    .map(|(key, row_point)| (cached.graph.metric.rank(&point, &row_point), key)),
             );
         }
         found.sort();
@@ -129,7 +144,12 @@ impl<'a> VectorSearch<'a> {
         {
             let mut points = self.points_at(keys).await?.into_iter().peekable();
             for key in keys {
-                self.cached.graph.set(key, points.next_if(|own| own.0 == *key).map(|own| own.1));
+                self.cached.graph.set(
+                    key,
+                    points
+                        .next_if(|keyed_point| keyed_point.0 == *key)
+                        .map(|keyed_point| keyed_point.1),
+                );
                 unread.keys.remove(key);
             }
             if !fits() {
@@ -152,10 +172,11 @@ impl<'a> VectorSearch<'a> {
         };
         let mut batch = self.context.open.txn.scan_as_of(request, self.command).await?;
         batch.rows.retain(|row| !self.written_keys.contains(&row.key));
-        let (points, graph) = (self.points(batch.rows).await?, &self.cached.graph);
+        let points = self.points(batch.rows).await?;
+        let graph = &self.cached.graph;
         let mut read = span.scanned(batch.resume.as_ref(), false);
         while let Some(key) = graph.first_key(&read) {
-            if points.binary_search_by(|own| own.0.cmp(&key)).is_err() {
+            if points.binary_search_by(|keyed_point| keyed_point.0.cmp(&key)).is_err() {
                 graph.set(&key, None);
             }
             read.start = key.successor();
@@ -169,10 +190,8 @@ impl<'a> VectorSearch<'a> {
     }
 
     async fn points_at(&self, keys: &[Key]) -> Result<Vec<(Key, VectorPoint)>, SqlError> {
-        let (keys, locking) = (
-            self.table.routed(keys.to_vec())?,
-            Locking { mode: LockMode::None, wait: self.context.facts.wait },
-        );
+        let keys = self.table.routed(keys.to_vec())?;
+        let locking = Locking { mode: LockMode::None, wait: self.context.facts.wait };
         let rows = self
             .context
             .open
@@ -184,8 +203,10 @@ impl<'a> VectorSearch<'a> {
 
     /// Returns the keys and points of the rows that belong to the index.
     async fn points(&self, mut rows: Vec<Found>) -> Result<Vec<(Key, VectorPoint)>, SqlError> {
-        let (table, context) = (self.table, self.context);
-        let (mut needed, mut all) = (vec![false; table.decoder.width()], Vec::new());
+        let table = self.table;
+        let context = self.context;
+        let mut needed = vec![false; table.decoder.width()];
+        let mut all = Vec::new();
         self.index.ordinals(&table.descriptor).for_each(|at| needed[at] = true);
         while !rows.is_empty() {
             let count =
@@ -193,7 +214,9 @@ impl<'a> VectorSearch<'a> {
             for Found { key, row, .. } in rows.drain(..count) {
                 let row = table.decode_needed(&row, &needed)?;
                 let values = constraints::keys(table, context, self.index, &row).await?;
-                all.extend(values.and_then(|own| Some((key, self.point_of(own.first()?)?))));
+                all.extend(
+                    values.and_then(|key_values| Some((key, self.point_of(key_values.first()?)?))),
+                );
                 context.tick(2).await;
             }
         }

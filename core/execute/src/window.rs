@@ -86,10 +86,12 @@ impl WindowOp {
     /// Replaces the partition by the next one. That has no rows at the end of the input.
     async fn read_partition(&mut self, run: &PlanState) -> Result<(), SqlError> {
         self.partition.reset(PagedRows::default());
-        let (mut rows, mut own_key) = (PagedRows::default(), None);
-        let (mut group, mut group_keys) = (0, None);
+        let mut rows = PagedRows::default();
+        let mut own_key = None;
+        let mut group = 0;
+        let mut group_keys = None;
         while let Some((key, mut row)) = self.read(run).await? {
-            if own_key.as_ref().is_some_and(|own| *own != key) {
+            if own_key.as_ref().is_some_and(|partition_key| *partition_key != key) {
                 self.next = Some((key, row));
                 break;
             }
@@ -129,7 +131,8 @@ async fn values_of(exprs: &[Expr], row: &Row, run: &PlanState) -> Result<Row, Sq
 impl Operator for WindowOp {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
-            let (mut out, mut bytes) = (Vec::new(), 0);
+            let mut out = Vec::new();
+            let mut bytes = 0;
             while out.len() < BATCH_ROWS && bytes < OUTPUT_BYTES {
                 if self.at == self.partition.rows.len() {
                     // Completed rows do not wait for further input.

@@ -192,7 +192,8 @@ impl WindowValue {
 
 /// Whether one frame becomes another by removing its first rows and appending others.
 fn slides(held: &FrameRows, wanted: &FrameRows) -> bool {
-    let (old, new) = (&held[0], &wanted[0]);
+    let old = &held[0];
+    let new = &wanted[0];
     held[1..].iter().chain(&wanted[1..]).all(Range::is_empty)
         && old.end <= new.end
         && (old.start..=old.end).contains(&new.start)
@@ -210,7 +211,8 @@ fn ntile(buckets: &Datum, row: usize, count: usize) -> Result<Datum, SqlError> {
     }
     // The first buckets have one row more than the others.
     let buckets = usize::try_from(buckets).unwrap_or(usize::MAX);
-    let (size, larger) = (count / buckets, count % buckets);
+    let size = count / buckets;
+    let larger = count % buckets;
     let number = match row.checked_sub((size + 1) * larger) {
         None => row / (size + 1),
         Some(rest) => larger + rest / size.max(1),

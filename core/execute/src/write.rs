@@ -85,12 +85,10 @@ impl<'a> TableWriter<'a> {
         let is_bulk = routing.is_none() && context.open.is_bulk(access.descriptor.id);
         let tags = tags_of(&access, context);
         let (unsent, bulk) = Default::default();
-        let (refers, locked) = (
-            !access.descriptor.foreign_keys.is_empty()
-                && !context.is_replica()
-                && !access.descriptor.skips_references,
-            Vec::new(),
-        );
+        let refers = !access.descriptor.foreign_keys.is_empty()
+            && !context.is_replica()
+            && !access.descriptor.skips_references;
+        let locked = Vec::new();
         Self {
             context,
             access,
@@ -130,7 +128,8 @@ impl<'a> TableWriter<'a> {
     /// Creates a writer for the entries of a new index that is not in a committed descriptor yet.
     pub fn for_new_index(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
         let (routing, locked, tags, unsent, bulk) = Default::default();
-        let (is_bulk, refers) = (true, false);
+        let is_bulk = true;
+        let refers = false;
         Self {
             context,
             access,
@@ -158,7 +157,7 @@ impl<'a> TableWriter<'a> {
     /// Whether routines may read the rows so far while the next one is computed or checked.
     pub fn goes_row_by_row(&self) -> bool {
         self.context.nesting.goes_row_by_row.get()
-            || self.routing.as_ref().is_some_and(|own| own.runs_routines)
+            || self.routing.as_ref().is_some_and(|routing| routing.runs_routines)
             || !self.access.descriptor.triggers.is_empty()
             || constraints::checks_read_tables(&self.access, self.context)
     }
@@ -263,7 +262,8 @@ impl<'a> TableWriter<'a> {
     /// Fails if a routine of the statement has changed a row since the statement began.
     async fn check_unchanged(&self, old: &OldRow, verb: &str) -> Result<(), SqlError> {
         let context = self.context;
-        let (txn, nesting) = (&context.open.txn, &context.nesting);
+        let txn = &context.open.txn;
+        let nesting = &context.nesting;
         if !nesting.has_nested_writes.get()
             || !txn.may_have_written_since(nesting.command.get(), &old.key)
         {
@@ -296,7 +296,7 @@ impl<'a> TableWriter<'a> {
                 return self.check_converted(command, row).await;
             }
         }
-        let named = self.routing.as_ref().map_or(&self.access, |own| &own.table);
+        let named = self.routing.as_ref().map_or(&self.access, |routing| &routing.table);
         constraints::check_policies(named, self.context, command, true, row).await?;
         constraints::check(&self.access, self.context, command, row).await?;
         if named.descriptor.parent.is_some() || self.access.descriptor.partitioning.is_some() {
@@ -375,9 +375,13 @@ impl<'a> TableWriter<'a> {
             return self.update_converted(old, new).await;
         }
         self.check(privilege::UPDATE, new).await?;
+
+        // A row that now belongs to another partition moves there.
         if self.routing.is_some() && !partition::stores(&self.access.descriptor, &old.key) {
             return Box::pin(self.move_row(old, new)).await;
         }
+
+        // Record the change for transition tables, publications and foreign keys.
         self.capture(TriggerKind::UPDATE, [Some(&old.values), Some(new)])?;
         self.check_unchanged(old, "updated").await?;
         self.publish(Some(old), Some(new)).await?;
@@ -389,6 +393,8 @@ impl<'a> TableWriter<'a> {
                 Some(&old.values),
             );
         }
+
+        // Compute the new key and encode the row. Large values are stored separately.
         let context = self.context;
         let hidden = self.access.descriptor.hidden_rowid;
         let (key, hash) = if hidden {
@@ -403,6 +409,8 @@ impl<'a> TableWriter<'a> {
         );
         self.remove_large(old, new)?;
         let bytes = self.put_large(&key, hash, bytes)?;
+
+        // Overwrite the row in place. If its key has changed, remove it and insert it under the new key.
         if key == old.key {
             let tag = self.tags[0];
             let put = WriteKind::Put(bytes);
@@ -410,11 +418,14 @@ impl<'a> TableWriter<'a> {
         } else {
             self.note_primary(new, &key);
             let old_hash = self.access.hash_of(&old.values, &old.key)?;
-            let (index_ref, tag) = (self.access.rows(), self.tags[0]);
+            let index_ref = self.access.rows();
+            let tag = self.tags[0];
             self.push(index_ref, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
             self.push(index_ref, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
         address::note_replaced(context, &old.key, Some(&key));
+
+        // Update the indexes.
         self.move_entries(old, new, &key).await?;
         self.flush_if_full().await?;
 
@@ -445,7 +456,8 @@ impl<'a> TableWriter<'a> {
         self.check_unchanged(old, "deleted").await?;
         self.publish(Some(old), None).await?;
         let hash = self.access.hash_of(&old.values, &old.key)?;
-        let (index_ref, tag) = (self.access.rows(), self.tags[0]);
+        let index_ref = self.access.rows();
+        let tag = self.tags[0];
 
         self.push(index_ref, hash, old.key.clone(), kind, old.version, tag);
         address::note_replaced(self.context, &old.key, None);
@@ -461,30 +473,35 @@ impl<'a> TableWriter<'a> {
         old: &OldRow,
         new: Option<(&TableDescriptor, &[Datum])>,
     ) -> Result<(), SqlError> {
-        let (own, catalog) = (&self.access.descriptor, self.context.catalog()?);
-        let event = if new.is_some_and(|(table, _)| table.oid == own.oid) {
+        let stored_table = &self.access.descriptor;
+        let catalog = self.context.catalog()?;
+
+        // In the statistics, a row that moves to another partition counts as deleted.
+        let event = if new.is_some_and(|(table, _)| table.oid == stored_table.oid) {
             RowEvent::Updated
         } else {
             RowEvent::Deleted
         };
-        self.context.open.count_rows(own.oid, event, 1);
-        for table in catalog.ancestors(own).filter(|table| {
+        self.context.open.count_rows(stored_table.oid, event, 1);
+        for table in catalog.ancestors(stored_table).filter(|table| {
             !catalog.references_to(table.oid).is_empty()
                 && !self.context.is_replica()
-                && !own.skips_references
+                && !stored_table.skips_references
         }) {
             let is_update = new.is_some();
+            // For this ancestor, the new row exists only if it stays in one of the ancestor's partitions.
             let new =
                 new.filter(|(part, _)| catalog.ancestors(part).any(|above| above.oid == table.oid));
-            if is_update && new.is_none() && table.oid != own.oid {
+            if is_update && new.is_none() && table.oid != stored_table.oid {
                 return Err(routing::referenced_above(&table.name, &self.named().descriptor.name));
             }
+            // Foreign keys refer to unique keys, so only a removed row or a changed unique key needs a check.
             let changes_key = |(part, new): (&TableDescriptor, &[Datum])| {
                 let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
                 let mut keys = unique.flat_map(|index| index.ordinals(table));
                 keys.any(|at| {
                     table
-                        .ordinal_in(own, at)
+                        .ordinal_in(stored_table, at)
                         .zip(table.ordinal_in(part, at))
                         .is_none_or(|(was, at)| !is_identical(&old.values[was], &new[at]))
                 })
@@ -492,7 +509,7 @@ impl<'a> TableWriter<'a> {
             if new.is_none_or(changes_key) {
                 self.context.charge(2 * row_bytes(&old.values))?;
                 let row = ReplacedRow {
-                    old: table.row_from(own, &old.values),
+                    old: table.row_from(stored_table, &old.values),
                     new: new.map(|(part, row)| table.row_from(part, row)),
                 };
                 self.context.references.borrow_mut().replace(table.oid, row);

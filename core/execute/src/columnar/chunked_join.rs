@@ -18,7 +18,9 @@ use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
 
 /// Stores rows in parts whose join tables fit into memory.
 async fn stored_chunks(mut input: Pipeline, run: &PlanState) -> Result<Vec<Spool>, SqlError> {
-    let (mut chunks, mut writer, mut bytes) = (Vec::<Spool>::new(), SpoolWriter::default(), 0);
+    let mut chunks = Vec::<Spool>::new();
+    let mut writer = SpoolWriter::default();
+    let mut bytes = 0;
     while let Some(batches) = input.batches(run).await? {
         for batch in batches {
             let mut chunk = chunks.pop_if(|_| bytes < chunk_bytes(run)).unwrap_or_default();
@@ -44,12 +46,16 @@ pub(super) async fn chunked_join(
     // Without keys all rows are in one partition.
     let probes = Partitioner::new(0, 0, keeps_order).finish(probe, run).await?;
     let all: Spool = probes.into_iter().flatten().collect();
-    let (width, spec) = (spec.output_width(), numbered_spec(spec, keeps_order));
+    let width = spec.output_width();
+    let spec = numbered_spec(spec, keeps_order);
     let joined = |probes: &Spool, chunk: &Spool, output, remainder| {
         let [probes, chunk] = [probes, chunk].map(|rows| Pipeline::new(rows.clone()));
         (probes, chunk, JoinSpec { output, remainder, ..spec.clone() })
     };
-    let (mut parts, mut unmatched) = (Vec::new(), all.clone());
+    let mut parts = Vec::new();
+    let mut unmatched = all.clone();
+
+    // Join the probe rows with each chunk of the build side. A semi join skips those that have matched already.
     for chunk in &chunks {
         parts.extend(match spec.output {
             ProbeOutput::Rows(false) => None,
@@ -59,6 +65,7 @@ pub(super) async fn chunked_join(
                 Some(joined(&all, chunk, ProbeOutput::Pairs, spec.remainder))
             }
         });
+        // Keep the probe rows that have no match so far, if the result depends on them.
         if !matches!(spec.output, ProbeOutput::Pairs | ProbeOutput::Nothing)
             && !unmatched.is_empty()
         {
@@ -68,6 +75,8 @@ pub(super) async fn chunked_join(
             unmatched = stored_run(rest, &mut SpoolWriter::default(), run).await?;
         }
     }
+
+    // Rows without any match are the result of an anti join. An outer join pads them with nulls.
     let nulls = match spec.output {
         ProbeOutput::Rows(false) => Some(0),
         ProbeOutput::PairsOrNulls => Some(spec.widths.1),
@@ -86,7 +95,8 @@ pub(super) async fn chunked_join(
 
 /// Makes the keys columns of the probe rows as well, so that the result of an anti join can probe the next chunk.
 fn with_kept_keys(probe: Pipeline, mut spec: JoinSpec) -> (Pipeline, JoinSpec) {
-    let (width, keys) = (spec.widths.0, spec.keys);
+    let width = spec.widths.0;
+    let keys = spec.keys;
     spec.widths.0 += keys;
     renumber_columns(&mut spec.residual, |at| if at < width { at } else { at + keys });
     (Pipeline::with_keys(Box::new(probe), width + keys, column_exprs(width..width + keys)), spec)

@@ -18,7 +18,8 @@ pub(in super::super) fn distinct_rows(
     width: usize,
     on: Option<Vec<Expr>>,
 ) -> Pipeline {
-    let (keys, on) = (on.as_ref().map_or(width, Vec::len), on.unwrap_or_default());
+    let keys = on.as_ref().map_or(width, Vec::len);
+    let on = on.unwrap_or_default();
     let appended = on.len();
     let first = Pipeline::new(FirstRows {
         ordered_width: Some(width + appended),
@@ -49,7 +50,8 @@ impl BatchSource for FirstRows {
         Box::pin(async move {
             let next = self.input.batches(run).await?;
             let Some(mut others) = self.others.take() else { return Ok(next) };
-            let (mut table, keys) = (std::mem::take(&mut self.table), self.keys);
+            let mut table = std::mem::take(&mut self.table);
+            let keys = self.keys;
             let Some(batches) = next else {
                 self.memory = MemoryShare::default();
                 if !table.is_closed {

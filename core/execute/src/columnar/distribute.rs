@@ -35,9 +35,10 @@ const CACHED_VALUE_BYTES: usize = 4;
 
 /// Returns the rows of a scan with `ScanMethod::Blocks`.
 pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
-    let own = Rc::clone(scan);
+    let shared_scan = Rc::clone(scan);
     let blocks = Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
-        Ok(Pipeline::new(TableSource(BlockScan::of_plan(&own, run))).on(StageThreads::Workers))
+        Ok(Pipeline::new(TableSource(BlockScan::of_plan(&shared_scan, run)))
+            .on(StageThreads::Workers))
     }));
     match &scan.filter {
         Some(condition) => selection(blocks, condition.clone()),
@@ -103,7 +104,8 @@ fn table_rows(scan: &BlockScan, services: &Services) -> usize {
 
 /// Whether this node should rather have some hashes in its column cache than get many rows of them for each statement.
 fn prefers_cache(scan: &BlockScan, hashes: HashRange, services: &Services) -> bool {
-    let values = table_rows(scan, services) * scan.needed.iter().filter(|own| **own).count();
+    let values =
+        table_rows(scan, services) * scan.needed.iter().filter(|is_needed| **is_needed).count();
     values <= services.analytic().cache_bytes / CACHED_VALUE_BYTES
         && (knob::fragment_scans_max() < scan.counters.scans.get()
             || scan.is_cached(hashes, services))
@@ -127,12 +129,19 @@ async fn distribute(
     stages: &[Stage],
     run: &PlanState,
 ) -> Result<Option<DistributedScan>, SqlError> {
-    let (services, txn) = (&run.context.services, &run.context.open.txn);
-    let (all, block_rows) = (scan.unread_hashes(), services.analytic().block_rows);
+    let services = &run.context.services;
+    let txn = &run.context.open.txn;
+    let all = scan.unread_hashes();
+    let block_rows = services.analytic().block_rows;
     let rows = table_rows(scan, services);
+
+    // Only the leading stages that can run on another node are sent. This limits the size of their join tables.
     let join_rows_max = block_rows.max(rows / all.len() / knob::fragment_reduction());
-    let stages = &stages[..stages.iter().take_while(|own| own.can_travel(join_rows_max)).count()];
+    let stages =
+        &stages[..stages.iter().take_while(|stage| stage.can_travel(join_rows_max)).count()];
     let Some(shape) = scan.shape() else { return Ok(None) };
+
+    // Stay on this node if the table is small, no shard is remote, or fragments cannot be used.
     if rows < 2 * block_rows
         || run.context.facts.disabled.fragments
         || !is_visible(scan, run)
@@ -140,6 +149,8 @@ async fn distribute(
     {
         return Ok(None);
     }
+
+    // Encode the plan on a worker. It keeps only the stages that can be encoded within the size limit.
     let mut plan = FragmentPlan {
         catalog_version: txn.catalog_version(),
         shape,
@@ -152,7 +163,10 @@ async fn distribute(
         Ok(to_wire(&plan).map(|bytes| (Bytes::from(bytes), plan.fragment.stages)))
     });
     let Some((plan, stages)) = encoding.await? else { return Ok(None) };
-    let (index_ref, span) = (scan.access.rows(), scan.access.span(IndexId(0)));
+
+    // Prepare one request for each range of hashes, all at the same timestamp.
+    let index_ref = scan.access.rows();
+    let span = scan.access.span(IndexId(0));
     let at = txn.delegate_read(index_ref, &span, run.command).await?;
     let part = |hashes| ShardPart {
         rest: FragmentBody {
@@ -204,7 +218,8 @@ impl DistributedScan {
         FetchedPages { pages, mut has_failed }: FetchedPages,
         run: &PlanState,
     ) -> Result<Vec<ColumnBatch>, SqlError> {
-        let (services, mut batches) = (&run.context.services, Vec::new());
+        let services = &run.context.services;
+        let mut batches = Vec::new();
         let is_current = run.context.open.txn.timestamp_of(run.command) == part.rest.at
             && is_visible(&self.scan, run);
         for page in pages.into_iter().filter(|_| is_current) {

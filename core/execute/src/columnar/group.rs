@@ -44,13 +44,15 @@ pub(in super::super) fn group_rows(
 ) -> Pipeline {
     let Grouping { keys, aggregates, sets, is_parallel } = grouping;
     let (input, aggregates) = with_filter_columns(input, width, aggregates);
-    let ((mut exprs, columns), count) = (aggregate_columns(&aggregates), keys.len());
+    let (mut exprs, columns) = aggregate_columns(&aggregates);
+    let count = keys.len();
     exprs.extend_from_slice(keys);
     let input = Pipeline::computed(input, exprs);
     if sets.is_empty() {
         return grouped(input, count, &aggregates, columns, is_parallel);
     }
-    let (aggregates, sets) = (aggregates.into_owned(), sets.to_vec());
+    let aggregates = aggregates.into_owned();
+    let sets = sets.to_vec();
     input.then(async move |mut input: Pipeline, run: &PlanState| {
         let Some(first) = input.batches(run).await? else {
             // A set without keys has a group even if there are no rows.
@@ -71,11 +73,12 @@ fn with_filter_columns(
     width: usize,
     aggregates: &[Aggregate],
 ) -> (BoxOperator, Cow<'_, [Aggregate]>) {
-    if aggregates.iter().flat_map(|own| &own.filter).all(is_portable) {
+    if aggregates.iter().flat_map(|aggregate| &aggregate.filter).all(is_portable) {
         return (input, aggregates.into());
     }
-    let (mut aggregates, mut exprs) = (aggregates.to_vec(), column_exprs(0..width));
-    for filter in aggregates.iter_mut().flat_map(|own| &mut own.filter) {
+    let mut aggregates = aggregates.to_vec();
+    let mut exprs = column_exprs(0..width);
+    for filter in aggregates.iter_mut().flat_map(|aggregate| &mut aggregate.filter) {
         exprs.push(std::mem::replace(filter, Expr::Column(exprs.len())));
     }
     // The arguments of a row are computed before the conditions of the next row.
@@ -112,7 +115,8 @@ struct GroupResults {
 impl BatchSource for GroupResults {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
-            let (table, start) = (Arc::clone(&self.table), self.next);
+            let table = Arc::clone(&self.table);
+            let start = self.next;
             let end = table.groups().min(start + 4 * VECTOR_ROWS);
             if start == end {
                 return Ok(None);
@@ -133,16 +137,16 @@ impl BatchSource for GroupResults {
 
 fn hash_groups(input: Pipeline, spec: GroupSpec, level: u32) -> Pipeline {
     input.then(async move |mut input: Pipeline, run: &PlanState| {
-        let (mut table, mut memory, mut others, mut arguments) = (
-            GroupTable::new(spec.keys, &spec.aggregates),
-            MemoryShare::default(),
-            Partitioner::new(spec.keys, level, false),
-            BTreeMap::new(),
-        );
+        let mut table = GroupTable::new(spec.keys, &spec.aggregates);
+        let mut memory = MemoryShare::default();
+        let mut others = Partitioner::new(spec.keys, level, false);
+        let mut arguments = BTreeMap::new();
         let key_count = |at: usize| 1 + spec.aggregates[at].args.len();
         let mut has_spilled = false;
+        // Add the rows to the table. Over budget, it takes no new groups, and the refused rows go to partitions.
         while let Some(batches) = input.gathered(run).await? {
-            let (mut refused, is_partial) = (RefusedRows::default(), spec.is_partial);
+            let mut refused = RefusedRows::default();
+            let is_partial = spec.is_partial;
             (table, refused) = spec
                 .job_size(&batches, &table)
                 .compute(run, move || {
@@ -167,6 +171,7 @@ fn hash_groups(input: Pipeline, spec: GroupSpec, level: u32) -> Pipeline {
         }
         table.end_input();
         memory.resize(table.size_bytes(), run)?;
+        // Add the spilled arguments of DISTINCT aggregates, after their duplicates are removed.
         for (at, partitioner) in arguments {
             let mut rows = Box::pin(distinct_parts(partitioner, key_count(at), 1, run)).await?;
             while let Some(batches) = rows.batches(run).await? {
@@ -182,14 +187,16 @@ fn hash_groups(input: Pipeline, spec: GroupSpec, level: u32) -> Pipeline {
                 memory.resize(table.size_bytes(), run)?;
             }
         }
-        let own = Pipeline::new(GroupResults { table: Arc::new(table), next: 0, _memory: memory });
+        let in_memory =
+            Pipeline::new(GroupResults { table: Arc::new(table), next: 0, _memory: memory });
         if !has_spilled {
-            return Ok(own);
+            return Ok(in_memory);
         }
+        // Group each partition of the refused rows at the next level, after the groups in memory.
         let parts =
             Box::pin(others.finish(input, run)).await?.into_iter().filter(|part| !part.is_empty());
         let parts = parts.map(|part| hash_groups(Pipeline::new(part), spec.clone(), level + 1));
-        Ok(Pipeline::concatenated([own].into_iter().chain(parts)))
+        Ok(Pipeline::concatenated([in_memory].into_iter().chain(parts)))
     })
 }
 
@@ -243,7 +250,8 @@ fn grouped(
         let order: Vec<_> = column_exprs(width - keys..width).into_iter().map(key).collect();
         let input =
             if keys == 0 { input } else { sort_rows(Box::new(input), width, &order, usize::MAX) };
-        let ordered = |(spec, own): (_, &Aggregate)| OrderedAggregate::new(spec, &own.order_by);
+        let ordered =
+            |(spec, aggregate): (_, &Aggregate)| OrderedAggregate::new(spec, &aggregate.order_by);
         let ordered = columns.into_iter().zip(aggregates).map(ordered).collect();
         return Pipeline::of(Box::new(SortedGroupOp::new(input, keys, ordered)));
     }

@@ -42,15 +42,20 @@ pub(super) fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usiz
 
 /// Creates the operator. Without keys it compares all pairs.
 pub(in super::super) fn hash_join(join: JoinInputs, method: JoinMethod) -> BoxOperator {
-    let (Shape { kind, left_width, right_width }, mut residual) = (join.shape, join.residual);
+    let Shape { kind, left_width, right_width } = join.shape;
+    let mut residual = join.residual;
     let left = (join.left, left_width, join.left_keys);
     let right = (join.right, right_width, join.right_keys);
+
+    // An inner join applies a condition that workers cannot evaluate as a filter above the join.
     let above = residual.take_if(|condition| kind == JoinType::Inner && !is_portable(condition));
     let needs_node = !residual.as_ref().is_none_or(is_portable);
     // A join in chunks evaluates its condition twice for a pair.
     let level = if residual.as_ref().is_some_and(Expr::is_volatile) { IN_MEMORY } else { 0 };
     let joined = Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
-        let (mut probe, mut build) = (left, right);
+        // The right side is the build side, except that a semi or anti join can swap the sides.
+        let mut probe = left;
+        let mut build = right;
         let (output, remainder) = match kind {
             JoinType::Inner => (ProbeOutput::Pairs, None),
             JoinType::Left => (ProbeOutput::PairsOrNulls, None),
@@ -75,6 +80,7 @@ pub(in super::super) fn hash_join(join: JoinInputs, method: JoinMethod) -> BoxOp
         };
         let [probe, build] =
             [probe, build].map(|(rows, width, keys)| Pipeline::with_keys(rows, width, keys));
+        // Rows of the build side that are returned at the end have no place in the order of the probe side.
         let keeps_order = run.plan.needs_order && remainder.is_none();
         Ok(join_batches(probe, build, spec, level, keeps_order))
     }));
@@ -109,7 +115,9 @@ pub(super) fn join_batches(
     keeps_order: bool,
 ) -> Pipeline {
     probe.then(async move |mut probe: Pipeline, run: &PlanState| {
-        let (mut rows, mut memory) = (BatchBuilder::default(), MemoryShare::default());
+        let mut rows = BatchBuilder::default();
+        let mut memory = MemoryShare::default();
+        // Collect the build side. If it exceeds the budget, join both sides in partitions instead.
         while let Some(batches) = build.gathered(run).await? {
             rows = collected(rows, batches, run).await?;
             if memory.resize(rows.size_bytes() + rows.rows() * JoinTable::ROW_OVERHEAD, run)?
@@ -125,22 +133,26 @@ pub(super) fn join_batches(
                 return Box::pin(join_parts(probe, build, spec, level, keeps_order, run)).await;
             }
         }
+        // With an empty build side, only a join that returns unmatched probe rows has a result.
         if rows.rows() == 0
             && !matches!(spec.output, ProbeOutput::PairsOrNulls | ProbeOutput::Rows(false))
         {
             return Ok(Pipeline::default());
         }
-        let (residual, needs_node) = (spec.residual.clone(), spec.needs_node);
+        // Build the hash table, and add the probe as a stage of the pipeline.
+        let residual = spec.residual.clone();
+        let needs_node = spec.needs_node;
         let has_remainder = spec.remainder.is_some();
         let table = built_table(spec, rows, run).await?;
         let stage = Stage::Probe(Arc::clone(&table), residual);
         probe = if needs_node {
             // The stages before and after it can still run on workers.
-            let own = Pipeline::concatenated([probe]).on(StageThreads::Node).stage(stage);
-            Pipeline::concatenated([own])
+            let probe_on_node = Pipeline::concatenated([probe]).on(StageThreads::Node).stage(stage);
+            Pipeline::concatenated([probe_on_node])
         } else {
             probe.stage(stage)
         };
+        // The remainder of the build side follows after all probe rows.
         if has_remainder {
             probe = Pipeline::concatenated([probe, Pipeline::new(Remainder { table, next: 0 })]);
         }
@@ -155,7 +167,8 @@ async fn built_table(
     rows: BatchBuilder,
     run: &PlanState,
 ) -> Result<Arc<JoinTable>, SqlError> {
-    let (services, size) = (&run.context.services, JobSize::of_builder(&rows));
+    let services = &run.context.services;
+    let size = JobSize::of_builder(&rows);
     let parts = size.rows / PART_FACTOR / services.analytic().large_rows.max(1);
     let parts = parts.min(services.analytic().workers);
     if parts <= 1 {
@@ -207,7 +220,8 @@ async fn join_parts(
     let builds = Partitioner::new(spec.keys, level, false).finish(build, run).await?;
     let probes = Partitioner::new(spec.keys, level, keeps_order).finish(probe, run).await?;
     let parts = probes.into_iter().zip(builds);
-    let (width, spec) = (spec.output_width(), numbered_spec(spec, keeps_order));
+    let width = spec.output_width();
+    let spec = numbered_spec(spec, keeps_order);
     let joined = Pipeline::concatenated(
         parts.filter(|(probe, _)| !probe.is_empty() || spec.remainder.is_some()).map(
             |(probe, build)| {

@@ -131,7 +131,8 @@ impl StageRunner for InlineJob<'_> {
         if let Some(columns) = exprs.iter().map(free).collect() {
             return Ok(ColumnBatch { len: batch.len, columns });
         }
-        let (mut out, mut bytes) = (Vec::with_capacity(batch.len), 0);
+        let mut out = Vec::with_capacity(batch.len);
+        let mut bytes = 0;
         for row in batch.rows() {
             if BATCH_BYTES_MAX < bytes {
                 return Err(Interruption::TooLarge);

@@ -45,7 +45,8 @@ impl BatchSource for BoxOperator {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             let Some(rows) = self.pull(run).await? else { return Ok(None) };
-            let (mut rows, mut batches) = (rows.into_iter(), Vec::new());
+            let mut rows = rows.into_iter();
+            let mut batches = Vec::new();
             while 0 < rows.len() {
                 run.context.tick(rows.len().min(BATCH_ROWS)).await;
                 batches.push(ColumnBatch::of_rows(rows.by_ref().take(BATCH_ROWS)));
@@ -143,7 +144,7 @@ impl Pipeline {
     /// Adds a stage. Its expressions must be portable, unless only the node's thread runs it.
     pub(in super::super) fn stage(mut self, stage: Stage) -> Self {
         if !self.continuations.is_empty() {
-            return self.then(async move |own: Self, _: &PlanState| Ok(own.stage(stage)));
+            return self.then(async move |pipeline: Self, _: &PlanState| Ok(pipeline.stage(stage)));
         }
         self.stages.push(stage);
         self
@@ -178,7 +179,7 @@ impl Pipeline {
             self.continuations.append(&mut later);
         }
         let replacement =
-            match self.source.as_ref().and_then(|own| own.absorb(&mut self.stages, run)) {
+            match self.source.as_ref().and_then(|source| source.absorb(&mut self.stages, run)) {
                 Some(pending) => pending.await?,
                 None => None,
             };
@@ -340,7 +341,8 @@ impl Operator for Pipeline {
             let Some(first) = batches.front() else { return Ok(None) };
             let count = (CONVERTED_VALUES / first.columns.len().max(1)).clamp(1, BATCH_ROWS);
             run.context.tick(count.min(first.len) * first.columns.len().div_ceil(4)).await;
-            let (part, mut bytes) = (first.slice(*next, count), 0);
+            let part = first.slice(*next, count);
+            let mut bytes = 0;
             let mut rows = Vec::with_capacity(part.len);
             for row in part.rows() {
                 bytes += row_bytes(&row);

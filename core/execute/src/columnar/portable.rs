@@ -37,9 +37,10 @@ fn is_self_contained(ty: &DataType) -> bool {
 
 /// Returns what the value depends on, or `None` if only the node's thread can compute it for a row.
 fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
-    let own = expr.children().into_iter().try_fold(Dependence::Statement, |most, child| {
-        Some(most.max(dependence(child, depth.checked_sub(1)?)?))
-    })?;
+    let of_children =
+        expr.children().into_iter().try_fold(Dependence::Statement, |most, child| {
+            Some(most.max(dependence(child, depth.checked_sub(1)?)?))
+        })?;
     let needs_no_session = match expr {
         Expr::Column(_) => return Some(Dependence::Row),
         Expr::Deferred { .. } | Expr::Local(_) => return None,
@@ -57,14 +58,14 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
             let is_built_in = !matches!(
                 def.args.first(),
                 Some(&(oid::REGCONFIG | oid::REGDICTIONARY))
-            ) || matches!(&args[0], Expr::Const(Datum::Compound(own), _) if own.text().parse::<u32>().is_err());
+            ) || matches!(&args[0], Expr::Const(Datum::Compound(search_object), _) if search_object.text().parse::<u32>().is_err());
             is_built_in
                 && !matches!(def.implementation, Implementation::Session)
                 && (def.volatility == Volatility::Immutable || is_of_time)
         }
         _ => true,
     };
-    (needs_no_session || own == Dependence::Statement).then_some(own)
+    (needs_no_session || of_children == Dependence::Statement).then_some(of_children)
 }
 
 /// Whether a worker can evaluate the expression.

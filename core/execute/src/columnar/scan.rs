@@ -80,7 +80,8 @@ pub(super) struct BlockScan {
 
 /// Returns the hashes for which a scan has separate blocks.
 fn scanned_hashes(scan: &TableScan, access: &TableAccess, run: &PlanState) -> Vec<HashRange> {
-    let (txn, services) = (&run.context.open.txn, &run.context.services);
+    let txn = &run.context.open.txn;
+    let services = &run.context.services;
     let shards = txn.shard_hashes(access.rows());
     let rows =
         services.common.statistics.current(scan.table.oid).map_or(0, |known| known.rows as usize);
@@ -126,7 +127,8 @@ impl BlockScan {
     }
 
     pub(super) fn of_plan(scan: &TableScan, run: &PlanState) -> Self {
-        let (table, context) = (&scan.table, &run.context);
+        let table = &scan.table;
+        let context = &run.context;
         let access = crate::scan::reader_of(scan);
         let shape = shape_of(table, context.open.txn.catalog_version());
         let later = scanned_hashes(scan, &access, run);
@@ -150,8 +152,8 @@ impl BlockScan {
         reader: ReadContext<'_>,
     ) -> Option<Self> {
         // The other shards count as used too, or the pages of one statement would displace each other's blocks.
-        let others = reader.txn.shard_hashes(body.index_ref).into_iter().map(|(_, own)| own);
-        let others = others.filter(|own| !own.overlaps(body.hashes));
+        let others = reader.txn.shard_hashes(body.index_ref).into_iter().map(|(_, hashes)| hashes);
+        let others = others.filter(|hashes| !hashes.overlaps(body.hashes));
         let parts = others.chain([body.hashes]).map(|hashes| (table.id, shape, hashes));
         let cache = Some((shape, reader.services.common.columns.lock().begin_scan(parts, needed)));
         let whole = Self::new(Rc::new(TableAccess::new(table)), needed.into(), vec![body.hashes]);
@@ -194,7 +196,8 @@ impl BlockScan {
 
     /// Whether this node has a block with these hashes and the needed columns.
     pub(super) fn is_cached(&self, hashes: HashRange, services: &Services) -> bool {
-        let (cache, table) = (services.common.columns.lock(), self.index_ref.table);
+        let cache = services.common.columns.lock();
+        let table = self.index_ref.table;
         let first = |shape| cache.block_from((table, shape, hashes), &self.rest.start);
         self.shape().and_then(first).is_some_and(|block| self.batch(&block).is_some())
     }
@@ -258,12 +261,16 @@ impl BlockScan {
                 &|key| self.access.has_hash(key, self.hashes),
             )
             .await?;
+
+        // The block is complete unless a needed column may refer to large values.
         let mut columns = self.access.descriptor.columns.iter().zip(&*self.needed);
         if !columns.any(|(column, is_needed)| *is_needed && column.ty.may_be_large())
             || !stored.may_have(has_references)
         {
             return Ok(stored);
         }
+
+        // Read the large values. If only some rows are restored, the block ends before the first other one.
         let found = |(key, row): (&[u8], &[u8])| Found {
             key: key.to_vec().into(),
             row: row.to_vec().into(),
@@ -297,13 +304,18 @@ impl BlockScan {
         old: &ColumnBlock,
         reader: ReadContext<'_>,
     ) -> Result<Option<Pending<'static, ColumnBlock>>, SqlError> {
-        let (txn, services) = (reader.txn, reader.services);
+        let txn = reader.txn;
+        let services = reader.services;
+
+        // The written keys are read once for the rest of the scan.
         let written = match &self.written {
             Some(known) => known,
             None => self.written.insert(
                 txn.written_keys(self.index_ref, (&self.rest, self.hashes), reader.command).await?,
             ),
         };
+
+        // An update pays only for a few changed rows, in a block that has its keys and all needed columns.
         let is_worth = |keys: &Vec<Key>| {
             keys.len() <= 4 + old.rows / 8 && old.rows < 2 * services.analytic().block_rows
         };
@@ -314,6 +326,8 @@ impl BlockScan {
         else {
             return Ok(None);
         };
+
+        // Read the present versions of the changed rows. Large values need a full read.
         changed.retain(|key| self.access.has_hash(key, self.hashes));
         let found = txn
             .read_routed(
@@ -328,8 +342,8 @@ impl BlockScan {
             return Ok(None);
         }
         self.rest.start = old.span.end.clone();
-        let (block, decoder) =
-            (ColumnBlock { at: self.times.at, ..old.clone() }, Arc::clone(&self.decoder));
+        let block = ColumnBlock { at: self.times.at, ..old.clone() };
+        let decoder = Arc::clone(&self.decoder);
         Ok(Some(services.compute(move || super::delta::apply(block, &changed, &rows, &decoder))))
     }
 
@@ -419,7 +433,8 @@ impl BlockScan {
         reader: ReadContext<'_>,
     ) -> Result<Option<ColumnBatch>, SqlError> {
         let Some((job, place)) = self.decoding.take() else { return Ok(None) };
-        let (block, services) = (job.await?, reader.services);
+        let block = job.await?;
+        let services = reader.services;
         let batch = self.batch(&block);
         self.counters.add(0, block.rows);
         if let Some(cache) = place {
@@ -438,20 +453,25 @@ impl BlockScan {
             return Ok(self.finish_decoding(reader).await?.map(|batch| vec![batch]));
         }
         let txn = reader.txn;
+
+        // Fetch the write times, which decide whether a cached block is current. A new timestamp needs new ones.
         if self.is_first || self.times.at != txn.timestamp_of(reader.command) {
             let unread = if self.later.is_empty() {
                 self.rest.clone()
             } else {
                 self.access.span(IndexId(0))
             };
-            let hashes = self.later.iter().fold(self.hashes, |all, own| HashRange {
-                first: all.first.min(own.first),
-                last: all.last.max(own.last),
+            let hashes = self.later.iter().fold(self.hashes, |all, range| HashRange {
+                first: all.first.min(range.first),
+                last: all.last.max(range.last),
             });
             self.times = txn.write_times(self.index_ref, &unread, hashes, reader.command).await?;
             self.written = None;
         }
-        let (mut batches, mut started) = (Vec::new(), None);
+
+        // Take current blocks from the cache until one must be read. Its decoding continues in the background.
+        let mut batches = Vec::new();
+        let mut started = None;
         while started.is_none() && self.has_rest() && batches.len() < blocks_max {
             reader.tick(4).await;
             let next = self.place().and_then(|(table, _)| {
@@ -479,8 +499,12 @@ impl BlockScan {
                 break;
             }
         }
+
+        // The block from the previous call precedes these batches.
         batches.splice(..0, self.finish_decoding(reader).await?);
         self.decoding = started;
+
+        // The first call returns its block at once.
         if std::mem::take(&mut self.is_first) {
             batches.extend(self.finish_decoding(reader).await?);
         }

@@ -91,14 +91,15 @@ async fn same_table(
 }
 
 async fn page(services: &Services, body: &FragmentBody) -> Option<FragmentPage> {
-    let (until, bytes) =
-        (services.clock.now().mono + knob::fragment_page_time(), body.plan.clone());
+    let until = services.clock.now().mono + knob::fragment_page_time();
+    let bytes = body.plan.clone();
     let plan: FragmentPlan = services.compute(move || Ok(from_wire(&bytes))).await.ok()?.ok()?;
     let table = same_table(services, body, &plan).await?;
     let txn = &services.source.fragment_reader(body).0;
     let reader = ReadContext { services, txn, command: txn.begin_command(), wait: LockWait::No };
     let mut scan = BlockScan::for_fragment(table, plan.shape, &plan.needed, body, reader)?;
-    let (fragment, mut output) = (Arc::new(plan.fragment), CombinedOutput::default());
+    let fragment = Arc::new(plan.fragment);
+    let mut output = CombinedOutput::default();
     let is_blocking = fragment.stages.iter().any(Stage::is_blocking);
     // A LIMIT or a cursor may need only the first rows.
     let is_urgent = !is_blocking && body.from == scan.access.span(IndexId(0)).start;
@@ -107,7 +108,9 @@ async fn page(services: &Services, body: &FragmentBody) -> Option<FragmentPage> 
     let reduction = knob::fragment_reduction();
     let sample = services.analytic().block_rows * if is_blocking { reduction } else { 1 };
     // The steps grow, so that little work is lost if the output turns out to be large.
-    let (mut blocks, mut scanned, mut is_full) = (1, 0, false);
+    let mut blocks = 1;
+    let mut scanned = 0;
+    let mut is_full = false;
     loop {
         let next = match is_full {
             true => scan.finish_decoding(reader).await.ok()?.map(|last| vec![last]),
@@ -140,7 +143,7 @@ async fn run_stages(
     };
     let workers = services.analytic().workers.div_ceil(services.served_pages.get());
     let shares = batches.chunks(batches.len().div_ceil(workers.max(1)).max(1));
-    let mut running: VecDeque<_> = shares.map(|own| start(Morsel::new(own.to_vec()))).collect();
+    let mut running: VecDeque<_> = shares.map(|share| start(Morsel::new(share.to_vec()))).collect();
     while let Some(job) = running.pop_front() {
         let (results, morsel) = job.await.ok()?;
         if !morsel.is_done() {

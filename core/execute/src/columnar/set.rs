@@ -21,7 +21,8 @@ pub(in super::super) fn set_operation(
     };
     let both = Pipeline::concatenated([tagged(left, [true, false]), tagged(right, [false, true])]);
     let count = |at| Aggregate { filter: Some(Expr::Column(at)), ..Aggregate::count(None) };
-    let (keys, aggregates) = (&column_exprs(0..width), &[count(width), count(width + 1)]);
+    let keys = &column_exprs(0..width);
+    let aggregates = &[count(width), count(width + 1)];
     let grouping = Grouping { keys, aggregates, sets: &[], is_parallel };
     let groups = group_rows(Box::new(both), width + 2, grouping);
     Box::new(RepeatOp { groups, intersect, all, rows: Box::new(std::iter::empty()) })
@@ -42,7 +43,8 @@ impl Operator for RepeatOp {
             run.context.tick(rows.len()).await;
             if rows.is_empty() {
                 let Some(groups) = self.groups.next(run).await? else { return Ok(None) };
-                let (intersect, most) = (self.intersect, if self.all { i64::MAX } else { 1 });
+                let intersect = self.intersect;
+                let most = if self.all { i64::MAX } else { 1 };
                 self.rows = Box::new(groups.into_iter().flat_map(move |mut row| {
                     let [right, left] = [row.pop(), row.pop()].map(|count| {
                         count.and_then(|count| count.as_i64()).unwrap_or(0).min(most) as usize

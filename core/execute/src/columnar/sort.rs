@@ -128,21 +128,21 @@ async fn sort_all(
     wanted: usize,
     run: &PlanState,
 ) -> Result<Pipeline, SqlError> {
-    let (mut runs, mut rows, mut writer, mut memory, mut held) = (
-        Vec::<Spool>::new(),
-        BatchBuilder::default(),
-        SpoolWriter::default(),
-        MemoryShare::default(),
-        0,
-    );
-    let (mut has_more, mut sorting) = (true, VecDeque::new());
+    let mut runs = Vec::<Spool>::new();
+    let mut rows = BatchBuilder::default();
+    let mut writer = SpoolWriter::default();
+    let mut memory = MemoryShare::default();
+    let mut held = 0;
+    let mut has_more = true;
+    let mut sorting = VecDeque::new();
     let limits = run.context.services.analytic();
     while has_more {
         let mut batches = input.gathered(run).await?.unwrap_or_default();
         has_more = !input.has_ended();
         // The only batch of an input needs no copy. It is tiny, or the end would not have been read.
         if !has_more && runs.len() + sorting.len() == 0 && rows.rows() == 0 && batches.len() <= 1 {
-            let (size, only) = (JobSize::of(&batches), batches.pop().unwrap_or_default());
+            let size = JobSize::of(&batches);
+            let only = batches.pop().unwrap_or_default();
             let sorted = size.compute(run, move || Ok(sort_batch(&only, &keys, wanted))).await?;
             let mut sorted = Pipeline::new(Spool::from([KeptBatch::InMemory(sorted)]));
             memory.resize(size.bytes, run)?;
@@ -152,6 +152,7 @@ async fn sort_all(
         if !batches.is_empty() {
             rows = collected(rows, batches, run).await?;
         }
+        // With a limit, keep only the first `wanted` rows whenever many more have been collected.
         if wanted.max(VECTOR_ROWS) < rows.rows() / 2 {
             let keys = keys.clone();
             let first = JobSize::of_builder(&rows)
@@ -159,12 +160,14 @@ async fn sort_all(
                 .await?;
             rows = collected(BatchBuilder::default(), vec![first], run).await?;
         }
+        // Collect more rows until the run is large enough, the budget is exceeded or the input ends.
         let bytes = rows.size_bytes() + 4 * rows.rows();
         let is_over = memory.resize(held + bytes, run)?;
         if has_more && !is_over && bytes < RUN_BYTES && rows.rows() / RUN_FACTOR < limits.large_rows
         {
             continue;
         }
+        // Sort the run on a worker. Wait for the oldest jobs, or for all of them at the end or over budget.
         let all = std::mem::take(&mut rows).finish();
         sorting.push_back(start_run(all, bytes, keys.clone(), wanted, run));
         let running_max = if has_more && !is_over { limits.workers.saturating_sub(1) } else { 0 };
@@ -172,6 +175,7 @@ async fn sort_all(
             runs.push(job.await?.into_iter().map(KeptBatch::InMemory).collect());
         }
         held += bytes;
+        // Write all runs that are still in memory to temporary files.
         if is_over {
             for spool in runs
                 .iter_mut()
@@ -184,6 +188,8 @@ async fn sort_all(
             memory = MemoryShare::default();
         }
     }
+
+    // Merge the runs, in several passes if there are too many.
     let runs = fewer_runs(runs, &keys, run).await?;
     let mut sorted = merged_runs(runs, &keys);
     sorted.memory.push(memory);
@@ -225,8 +231,8 @@ async fn fewer_runs(
     run: &PlanState,
 ) -> Result<Vec<Spool>, SqlError> {
     while FAN_IN < runs.len() {
-        let (mut shorter, mut writer) =
-            (std::mem::take(&mut runs).into_iter(), SpoolWriter::default());
+        let mut shorter = std::mem::take(&mut runs).into_iter();
+        let mut writer = SpoolWriter::default();
         while 0 < shorter.len() {
             runs.push(
                 stored_run(

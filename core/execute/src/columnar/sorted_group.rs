@@ -101,7 +101,8 @@ impl OrderedAggregate {
 
     /// Returns the result, and begins a new group.
     async fn finish(&mut self, run: &PlanState) -> Result<Datum, SqlError> {
-        let (rows, mut last) = (std::mem::take(&mut self.rows), None);
+        let rows = std::mem::take(&mut self.rows);
+        let mut last = None;
         run.context.release(std::mem::take(&mut self.bytes));
         self.sum.expect_values(std::mem::take(&mut self.count));
         if let Some(mut all) = self.earlier.take() {
@@ -153,7 +154,8 @@ pub(super) struct SortedGroupOp {
 impl SortedGroupOp {
     pub(super) fn new(input: Pipeline, keys: usize, aggregates: Vec<OrderedAggregate>) -> Self {
         // Without keys there is a group even if there are no rows.
-        let (ahead, open) = (Vec::new().into_iter(), (keys == 0).then(Vec::new));
+        let ahead = Vec::new().into_iter();
+        let open = (keys == 0).then(Vec::new);
         Self { input: Box::new(input), keys, aggregates, ahead, open }
     }
 
@@ -164,7 +166,10 @@ impl SortedGroupOp {
             run.context.pause_if_spent().await;
         }
         run.context.release(
-            self.aggregates.iter_mut().map(|own| std::mem::take(&mut own.sum_bytes)).sum(),
+            self.aggregates
+                .iter_mut()
+                .map(|aggregate| std::mem::take(&mut aggregate.sum_bytes))
+                .sum(),
         );
         Ok(Some(row))
     }
@@ -179,7 +184,8 @@ impl Operator for SortedGroupOp {
                 };
                 self.ahead = rows.into_iter();
             }
-            let (mut out, mut bytes) = (Vec::new(), 0);
+            let mut out = Vec::new();
+            let mut bytes = 0;
             while bytes < FEW_ROWS_BYTES
                 && let Some(row) = self.ahead.next()
             {

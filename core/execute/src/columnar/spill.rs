@@ -63,7 +63,8 @@ impl MemoryShare {
 
     /// Sets the size, and returns whether the operator should spill. Fails with 53200 far above the budget.
     pub(super) fn resize(&mut self, bytes: usize, run: &PlanState) -> Result<bool, SqlError> {
-        let (context, budget) = (&run.context, budget(&run.context));
+        let context = &run.context;
+        let budget = budget(&run.context);
         self.context.get_or_insert_with(|| Rc::clone(context));
         self.set(bytes);
         if budget + limit::QUERY_MEMORY_MAX < context.reserved_bytes.get() {
@@ -119,7 +120,10 @@ impl TemporaryFile {
 
     async fn append(self: &Rc<Self>, batch: ColumnBatch) -> Result<KeptBatch, SqlError> {
         let ExecContext { services, temporary_bytes, removed_bytes, .. } = &*self.context;
-        let (mut types, statement) = (Vec::new(), self.context.first_file.get());
+        let mut types = Vec::new();
+        let statement = self.context.first_file.get();
+
+        // Wait until the temporary files of the node may grow.
         while !services.common.temporary.may_grow(
             statement,
             services.clock.now().mono,
@@ -130,6 +134,8 @@ impl TemporaryFile {
         let (bytes, types) = services
             .compute(move || Ok((batch.encode(&mut types).map_err(file_error)?, types)))
             .await?;
+
+        // Count the bytes for the node, the statement and this file, and check the limit of the statement.
         services.common.temporary.bytes.exchange(0, bytes.len());
         [temporary_bytes, &self.bytes]
             .iter()
@@ -138,6 +144,8 @@ impl TemporaryFile {
             let message = "temporary file size exceeds sql.query_disk_size";
             return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
+
+        // Write nothing while the node lacks disk space.
         let has_space = services.source.lack_of_space.borrow().is_none();
         let written = if has_space {
             services
@@ -224,7 +232,7 @@ impl SpoolWriter {
         spool: &mut Spool,
         run: &PlanState,
     ) -> Result<usize, SqlError> {
-        let size = |own: &Self| own.0.as_ref().map_or(0, |file| file.bytes.get());
+        let size = |writer: &Self| writer.0.as_ref().map_or(0, |file| file.bytes.get());
         let before = size(self);
         for piece in batch
             .pieces(VECTOR_ROWS.min(batch.len * piece_bytes(run) * 2 / batch.size_bytes().max(1)))
@@ -270,8 +278,10 @@ impl Partitioner {
         if batches.is_empty() {
             return Ok(());
         }
-        let (keys, level, mut number, mut buffers) =
-            (self.keys, self.level, self.next_number, std::mem::take(&mut self.buffers));
+        let keys = self.keys;
+        let level = self.level;
+        let mut number = self.next_number;
+        let mut buffers = std::mem::take(&mut self.buffers);
         buffers.resize_with(PARTITIONS, BatchBuilder::default);
         (self.buffers, self.next_number) = run
             .context

@@ -168,7 +168,8 @@ impl RowReader {
             return Ok(false);
         }
         let mut rest = &self.held[SIGNATURE.len()..];
-        let (flags, extension) = (rest.get_u32(), rest.get_i32());
+        let flags = rest.get_u32();
+        let extension = rest.get_i32();
         let is_mixed = self.allows_text && flags & CRITICAL_FLAGS == MIXED_FLAG;
         if flags & CRITICAL_FLAGS != 0 && !is_mixed {
             return Err(bad("unrecognized critical flags in COPY file header"));
@@ -192,6 +193,8 @@ impl RowReader {
         if rest.len() < 2 {
             return Ok(None);
         }
+
+        // A row begins with its number of fields. The end marker takes the place of that number.
         let count = rest.get_i16();
         if count == END {
             self.finished = true;
@@ -206,6 +209,8 @@ impl RowReader {
         if usize::try_from(count) != Ok(columns) {
             return Err(bad(format!("row field count is {count}, expected {columns}")));
         }
+
+        // Skip the fields to find the end of the row. Return `None` until all of it has arrived.
         for _ in 0..columns {
             if rest.len() < 4 {
                 return Ok(None);
@@ -219,6 +224,8 @@ impl RowReader {
             }
             rest.advance(len.unwrap_or(0));
         }
+
+        // Return the fields without the count.
         let end = self.held.len() - rest.len();
         let mut row = self.held.split_to(end).freeze();
         row.advance(2);
@@ -247,18 +254,20 @@ mod tests {
         rows.iter().for_each(|values| whole.extend_from_slice(&row(&fields, values)));
         whole.extend_from_slice(&trailer());
         for cut in 0..=whole.len() {
-            let (mut reader, mut found) = (RowReader::default(), Vec::new());
+            let mut reader = RowReader::default();
+            let mut found = Vec::new();
             for piece in [&whole[..cut], &whole[cut..]] {
                 reader.push(piece).unwrap();
                 while let Some(row) = reader.next(2, false).unwrap() {
                     found.push(Vec::from_iter(
-                        super::fields(&row).map(|it| it.map(Bytes::copy_from_slice)),
+                        super::fields(&row).map(|field| field.map(Bytes::copy_from_slice)),
                     ));
                 }
             }
             assert_eq!(reader.next(2, true), Ok(None));
             let seven = Bytes::from_static(&[0, 0, 0, 7]);
-            let (text, empty) = (Bytes::from_static(b"ab"), Bytes::new());
+            let text = Bytes::from_static(b"ab");
+            let empty = Bytes::new();
             assert_eq!(found, [[Some(seven), Some(text)], [None, Some(empty)]], "cut at {cut}");
         }
     }

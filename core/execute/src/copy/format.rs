@@ -159,6 +159,8 @@ const FIELDS_MAX: usize = shardforge_base::limit::COLUMNS_MAX + 1;
 fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>, SqlError> {
     let mut fields = Vec::with_capacity(16);
     let mut at = 0;
+
+    // Fast path: a valid UTF-8 line without escapes is only split at its delimiters.
     if options.delimiter.is_ascii()
         && memchr::memchr2(b'\\', 0, record).is_none()
         && let Ok(line) = std::str::from_utf8(record)
@@ -175,6 +177,7 @@ fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>
     loop {
         let start = at;
         let mut plain = true;
+        // Find the end of the field. A backslash escapes the next byte, even a delimiter.
         loop {
             let rest = record.get(at..).unwrap_or_default();
             let Some(found) = memchr::memchr2(b'\\', options.delimiter, rest) else {
@@ -188,6 +191,7 @@ fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>
             plain = false;
             at += 2;
         }
+        // The null marker is compared before the escapes are decoded.
         let end = at.min(record.len());
         let raw = &record[start..end];
         if raw == options.null.as_bytes() {
@@ -219,6 +223,7 @@ fn unescaped(raw: &[u8]) -> Vec<u8> {
             Some(b'r') => out.push(b'\r'),
             Some(b't') => out.push(b'\t'),
             Some(b'v') => out.push(11),
+            // An octal escape has up to three digits.
             Some(digit @ b'0'..=b'7') => {
                 let mut value = u32::from(digit - b'0');
                 for _ in 0..2 {
@@ -227,6 +232,7 @@ fn unescaped(raw: &[u8]) -> Vec<u8> {
                 }
                 out.push((value & 0xff) as u8);
             }
+            // A hexadecimal escape has one or two digits. Without a digit, it is the letter itself.
             Some(b'x') => match bytes.next_if(u8::is_ascii_hexdigit) {
                 None => out.push(b'x'),
                 Some(first) => {
@@ -279,8 +285,11 @@ fn csv_field(
     mut at: usize,
     options: &CopyOptions,
 ) -> Result<(Vec<u8>, bool, usize), SqlError> {
-    let (quote, escape) = (options.quote, options.escape);
-    let (mut field, mut quoted, mut in_quotes) = (Vec::new(), false, false);
+    let quote = options.quote;
+    let escape = options.escape;
+    let mut field = Vec::new();
+    let mut quoted = false;
+    let mut in_quotes = false;
     while let Some(byte) = record.get(at).copied() {
         let next = record.get(at + 1).copied();
         if in_quotes {
@@ -392,7 +401,8 @@ mod tests {
             CopyFormat::Csv | CopyFormat::Binary => (b',', ""),
         };
         let null = null.to_owned();
-        let (quote, escape) = (b'"', b'"');
+        let quote = b'"';
+        let escape = b'"';
         CopyOptions {
             encoding: None,
             format,

@@ -72,12 +72,10 @@ impl RecordConverter {
         rowid: (i64, i64),
     ) -> Option<EncodedRows> {
         let (high, low) = rowid;
-        let (table, moment) =
-            (&self.table, Moment { now: self.now, zone: &self.zone, style: self.style });
-        let (mut encoder, mut row) = (
-            BatchEncoder::new(table, 0..table.indexes.len()),
-            vec![Datum::Null; table.columns.len()],
-        );
+        let table = &self.table;
+        let moment = Moment { now: self.now, zone: &self.zone, style: self.style };
+        let mut encoder = BatchEncoder::new(table, 0..table.indexes.len());
+        let mut row = vec![Datum::Null; table.columns.len()];
         let mut size = InputSize::default();
         for (low, (_, record)) in (low..).zip(records.iter()) {
             self.fill(&mut row, record, texts, &moment, &mut size)?;
@@ -178,7 +176,8 @@ impl ParallelRecords {
         at_end: bool,
     ) -> Option<ConversionJob> {
         if !self.block.records.is_empty() {
-            let (block, converter) = (std::mem::take(&mut self.block), Arc::clone(&self.converter));
+            let block = std::mem::take(&mut self.block);
+            let converter = Arc::clone(&self.converter);
             let rowid = context.services.next_rowids(block.records.len());
             self.jobs.push_back(context.services.compute(move || {
                 let rows = converter.convert(&block, &texts, rowid);

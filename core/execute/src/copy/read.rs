@@ -69,6 +69,8 @@ impl<'a> CopyIn<'a> {
         copy: &ast::Copy,
     ) -> Result<Self, SqlError> {
         context.open.check_writable_in(&table.schema, "COPY FROM")?;
+
+        // Resolve the columns and options, and bind the WHERE condition and the defaults of omitted columns.
         let columns = columns(&table, names)?;
         let facts = PlanFacts::of(context).await?;
         let options = &options_for(
@@ -79,7 +81,7 @@ impl<'a> CopyIn<'a> {
         let filter = copy
             .filter
             .as_ref()
-            .map(|own| bind_filter(own, &table, &facts, context))
+            .map(|condition| bind_filter(condition, &table, &facts, context))
             .transpose()?;
         let absent = (0..table.columns.len()).filter(|at| !columns.contains(at));
         let defaults = planned::default_values(&table, absent, &facts, context)?;
@@ -88,9 +90,13 @@ impl<'a> CopyIn<'a> {
             let message = format!("cannot copy to materialized view \"{}\"", table.name);
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
+
+        // A default may read the target table, so a bulk load of that table must end.
         if defaults.may_read_tables() {
             context.open.end_bulk_load(table.id);
         }
+
+        // Begin the command, and fire the BEFORE statement triggers.
         let command = RunningCommand::begin(context);
         trigger::fire_statement(
             &table,
@@ -100,9 +106,12 @@ impl<'a> CopyIn<'a> {
         )
         .await?;
         let writer = TableWriter::for_insert(context, access).for_many_rows();
-        let (splitter, skip_header) = (Splitter::new(options.clone()), options.header);
+        let splitter = Splitter::new(options.clone());
+        let skip_header = options.header;
         let binary = (options.format == CopyFormat::Binary).then(RowReader::default);
         let options = options.clone();
+
+        // Workers can parse and encode the records only if no default or condition must be evaluated.
         let parallel = (writer.accepts_encoded() && defaults.is_empty() && filter.is_none())
             .then(|| ParallelRecords::new(&table, &columns, &options, context));
         Ok(Self {
@@ -164,7 +173,8 @@ impl<'a> CopyIn<'a> {
     /// Does the same for text in another encoding. It is converted first, because a later byte of a character can equal a delimiter.
     async fn encoded_piece(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
         for part in bytes.chunks(DECODED_BYTES_MAX) {
-            let (all, mut text) = ([&self.undecoded, part].concat(), Vec::new());
+            let all = [&self.undecoded, part].concat();
+            let mut text = Vec::new();
             self.undecoded = self.encoding.decode_start(&all, &mut text).to_vec();
             self.splitter.push(&text)?;
             self.records(false).await?;
@@ -233,7 +243,8 @@ impl<'a> CopyIn<'a> {
             return Ok(());
         }
         let bad = |message: String| Err(SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message));
-        let (fields, count) = (format::fields(record, &self.options)?, self.columns.len());
+        let fields = format::fields(record, &self.options)?;
+        let count = self.columns.len();
         if fields.len() != count {
             return bad(format!(
                 "wrong number of fields in header line: got {}, expected {count}",
@@ -243,8 +254,8 @@ impl<'a> CopyIn<'a> {
         for ((field, at), number) in fields.iter().zip(&self.columns).zip(1..) {
             let name = &self.table.columns[*at].name;
             let got = match field.as_deref() {
-                Some(own) if own == name => continue,
-                Some(own) => format!("\"{own}\""),
+                Some(header_name) if header_name == name => continue,
+                Some(header_name) => format!("\"{header_name}\""),
                 None => format!("null value (\"{}\")", self.options.null),
             };
             return bad(format!(
@@ -342,8 +353,10 @@ impl<'a> CopyIn<'a> {
         line: u64,
         record: &[u8],
     ) -> Result<Vec<Datum>, SqlError> {
-        let (table, moment) = (&self.table, self.moment());
-        let (mut row, mut size) = (vec![Datum::Null; table.columns.len()], InputSize::default());
+        let table = &self.table;
+        let moment = self.moment();
+        let mut row = vec![Datum::Null; table.columns.len()];
+        let mut size = InputSize::default();
         for (number, (field, ordinal)) in binary::fields(record).zip(&self.columns).enumerate() {
             let Some(bytes) = field else { continue };
             let column = &table.columns[*ordinal];
@@ -378,16 +391,18 @@ impl<'a> CopyIn<'a> {
             let column = &self.table.columns[self.columns[fields.len()]].name;
             return Err(bad(format!("missing data for column \"{column}\"")));
         }
+
+        // Convert each field to the type of its column. An error names the line and the column.
         let moment = self.moment();
-        let (mut row, mut size) =
-            (vec![Datum::Null; self.table.columns.len()], InputSize::default());
+        let mut row = vec![Datum::Null; self.table.columns.len()];
+        let mut size = InputSize::default();
         for (field, ordinal) in fields.into_iter().zip(&self.columns) {
             let Some(text) = field else { continue };
             let column = &self.table.columns[*ordinal];
             let precision = matches!(column.ty, DataType::Interval)
                 .then(|| self.context.catalog().ok()?.precision_of(column.rules));
             let value = precision
-                .and_then(|own| own?.read(&column.ty, &text, moment.style.interval))
+                .and_then(|precision| precision?.read(&column.ty, &text, moment.style.interval))
                 .unwrap_or_else(|| field_value(&column.ty, &text, &moment))
                 .or_else(|error| self.named_object(&column.ty, &text).unwrap_or(Err(error)))
                 .and_then(|value| size.counted(value));
@@ -396,6 +411,8 @@ impl<'a> CopyIn<'a> {
                 error.context(&format!("COPY {}, line {place}", self.table.name))
             })?;
         }
+
+        // The columns that the statement omits get their defaults.
         self.defaults.fill(&mut row).await?;
         Ok(row)
     }
@@ -448,7 +465,7 @@ pub fn options_for(copy: &ast::Copy, fields: &[&str]) -> Result<CopyOptions, Sql
     for (kind, names) in &copy.forced {
         options.forced.extend((0..fields.len()).filter(|_| names.is_empty()).map(|at| (*kind, at)));
         for name in names {
-            let Some(at) = fields.iter().position(|own| *own == name.text) else {
+            let Some(at) = fields.iter().position(|field| *field == name.text) else {
                 let option = kind.words().to_uppercase().replace(' ', "_");
                 return Err(SqlError::new(
                     sqlstate::INVALID_COLUMN_REFERENCE,
@@ -489,8 +506,11 @@ fn bind_filter(
         let read = Operation::Column(privilege::SELECT, table.columns[at].id as i16 + 1);
         context.authorize(&catalog, read, table.oid)?;
     }
-    let computed =
-        bound.columns().into_iter().map(|at| &table.columns[at]).find(|own| own.is_computed());
+    let computed = bound
+        .columns()
+        .into_iter()
+        .map(|at| &table.columns[at])
+        .find(|column| column.is_computed());
     let Some(column) = computed else { return Ok(bound) };
     Err(refused("generated columns are not supported in COPY FROM WHERE conditions")
         .detail(format!("Column \"{}\" is a generated column.", column.name)))

@@ -60,11 +60,12 @@ impl CopyOut {
         if !self.encoding.converts() {
             return Ok(row);
         }
-        let (recoding, mut out) = (Recoding::To(self.encoding), Vec::new());
+        let recoding = Recoding::To(self.encoding);
+        let mut out = Vec::new();
         if self.is_binary() {
             let (count, values) = row.split_at(2);
             out.extend_from_slice(count);
-            recoding.sized(self.fields.iter().map(|own| Some(&own.ty)), values, &mut out)?;
+            recoding.sized(self.fields.iter().map(|field| Some(&field.ty)), values, &mut out)?;
         } else {
             recoding.value(None, &row, &mut out)?;
         }

@@ -32,6 +32,8 @@ pub(super) async fn perform(
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
     let Some(Relation::Table(parent)) = catalog.relation_by_oid(table) else { return Ok(()) };
+
+    // Collect the removed keys for each foreign key and action. Lock all of them before any action runs.
     let mut due: Vec<(Rc<ForeignLink>, ReferentialAction, Removed)> = Vec::new();
     for (child, at) in catalog.references_to(table) {
         let key = &child.foreign_keys[*at];
@@ -48,6 +50,7 @@ pub(super) async fn perform(
         return Ok(());
     }
 
+    // Run each action as a command of its own, and as the owner of the referring table.
     for (link, action, removed) in due {
         context.tick(removed.old.len()).await;
         let _command = RunningCommand::begin(context);
@@ -60,6 +63,7 @@ pub(super) async fn perform(
         trigger::prepare(&link.child.descriptor, context);
         let owners = Rc::new(context.for_action(&catalog, owner));
         owners.nesting.allows_writes.set(true);
+        // Lend the pending checks and trigger events to the owner's context, and take them back afterwards.
         let swap = || {
             owners.references.swap(&context.references);
             owners.nesting.events.swap(&context.nesting.events);
@@ -78,12 +82,12 @@ pub(super) async fn perform(
 fn removed(link: &ForeignLink, action: ReferentialAction, rows: &[ReplacedRow]) -> Removed {
     let mut removed = Removed::default();
     for row in rows {
-        let own = if row.new.is_some() { link.key.on_update } else { link.key.on_delete };
+        let row_action = if row.new.is_some() { link.key.on_update } else { link.key.on_delete };
         let old = link.parent_values(&row.old);
         let new = row.new.as_ref().map(|new| link.parent_values(new));
         // An equal key in another form, such as 1.00 for 1.0, is a new key.
         let is_kept = new.as_ref().is_some_and(|new| are_identical(new, &old));
-        if own == action && !old.iter().any(Datum::is_null) && !is_kept {
+        if row_action == action && !old.iter().any(Datum::is_null) && !is_kept {
             removed.old.push(old);
             removed.new.push(new);
         }
@@ -97,9 +101,13 @@ async fn lock_removed(
     keys: &[Row],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    for own in link.parent_keys(keys, &*context.catalog()?)? {
-        if !context.open.is_new(own.index_ref.table) {
-            context.open.txn.lock_removed(own.index_ref, &own.keys, context.facts.wait).await?;
+    for referenced in link.parent_keys(keys, &*context.catalog()?)? {
+        if !context.open.is_new(referenced.index_ref.table) {
+            context
+                .open
+                .txn
+                .lock_removed(referenced.index_ref, &referenced.keys, context.facts.wait)
+                .await?;
         }
     }
     Ok(())
@@ -127,7 +135,7 @@ async fn run(
         }
     };
     let mut events: Vec<_> = removed.new.iter().map(|new| (event(new), &assigned[..])).collect();
-    events.dedup_by_key(|own| own.0);
+    events.dedup_by_key(|event| event.0);
     trigger::fire_statement(table, TriggerKind::BEFORE, &events, context).await?;
     apply(link, action, removed, context).await?;
     trigger::fire_statement(table, 0, &events, context).await
@@ -168,15 +176,14 @@ async fn cascade(
             None => {
                 writer.delete(&old).await?;
             }
+            // Assign the new key to the referring columns, converted to their types.
             Some(key) => {
                 let mut new = old.values.clone();
                 for ((from, to), value) in
                     link.parent_columns.iter().zip(&link.child_columns).zip(key)
                 {
-                    let (from, column) = (
-                        &link.parent.descriptor.columns[*from],
-                        &link.child.descriptor.columns[*to],
-                    );
+                    let from = &link.parent.descriptor.columns[*from];
+                    let column = &link.child.descriptor.columns[*to];
                     new[*to] = planned::assign(value, &from.ty, &column.ty, context)?;
                 }
                 if writer

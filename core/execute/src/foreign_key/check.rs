@@ -44,7 +44,9 @@ pub(super) async fn exist(
     lock: bool,
     context: &ExecContext,
 ) -> Result<Vec<bool>, SqlError> {
-    let (txn, wait, mut all) = (&context.open.txn, context.facts.wait, vec![false; rows.len()]);
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
+    let mut all = vec![false; rows.len()];
     for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
         let exist = match lock && locks_parent(index_ref.table, context)? {
             true => txn.lock_referenced(unfenced(index_ref), &keys, wait).await?,

@@ -63,11 +63,11 @@ fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
 
 /// Whether a search with the descriptor `old` finds the rows that were written with `new`.
 fn finds_rows(old: &TableDescriptor, new: &TableDescriptor) -> bool {
-    let mut usable = old.indexes.iter().filter(|own| own.options.build.is_none());
+    let mut usable = old.indexes.iter().filter(|index| index.options.build.is_none());
     old.id == new.id
         && old.part_oids().eq(new.part_oids())
-        && old.columns.iter().map(|own| own.id).eq(new.columns.iter().map(|own| own.id))
-        && usable.all(|index| new.indexes.iter().any(|own| own.id == index.id))
+        && old.columns.iter().map(|column| column.id).eq(new.columns.iter().map(|column| column.id))
+        && usable.all(|index| new.indexes.iter().any(|new_index| new_index.id == index.id))
 }
 
 /// Returns the value of type `ty` that equals one of the other table, or `None` if there is none.
@@ -80,11 +80,11 @@ fn equal_value(value: &Datum, ty: &DataType) -> Option<Datum> {
         (Datum::Int2(_) | Datum::Int4(_), DataType::Float8) => {
             return Some(Datum::Float8(value.as_i64()? as f64));
         }
-        (Datum::Numeric(own), Int2 | Int4 | Int8) => own
+        (Datum::Numeric(number), Int2 | Int4 | Int8) => number
             .to_integer("bigint")
             .ok()
             .filter(|whole: &i64| Datum::Numeric(Numeric::from(*whole)) == *value),
-        (Datum::Float8(own), Int2 | Int4) => (own.fract() == 0.0).then_some(*own as i64),
+        (Datum::Float8(number), Int2 | Int4) => (number.fract() == 0.0).then_some(*number as i64),
         _ => return key_value(value, ty),
     };
     key_value(&Datum::Int8(whole?), ty)
@@ -139,7 +139,9 @@ impl ForeignLink {
         let to = &self.parent.descriptor.columns[self.parent_columns[place]].ty;
         match KeyComparison::of(from, to)? {
             KeyComparison::Alike | KeyComparison::Widened => None,
-            own => Some((from, KeyComparison::key_type(to), own == KeyComparison::ExactCast)),
+            comparison => {
+                Some((from, KeyComparison::key_type(to), comparison == KeyComparison::ExactCast))
+            }
         }
     }
 
@@ -179,7 +181,9 @@ impl ForeignLink {
             }
             let Some(key) = holder.unique_key(index, &values) else { continue };
             let index_ref = holder.index_ref(index.id);
-            match all.binary_search_by_key(&index_ref.table, |own| own.index_ref.table) {
+            match all
+                .binary_search_by_key(&index_ref.table, |referenced| referenced.index_ref.table)
+            {
                 Ok(place) => {
                     all[place].keys.push(key);
                     all[place].rows.push(at);
@@ -208,10 +212,12 @@ impl ForeignLink {
         let key = |table: &TableDescriptor, index: &IndexDescriptor| {
             index.columns.iter().map(|key| value(table, key)).collect::<Option<Row>>()
         };
-        let (mut holder, mut at) = (Rc::clone(&self.parent), self.index);
+        let mut holder = Rc::clone(&self.parent);
+        let mut at = self.index;
         // A unique key contains the partition key.
-        while let Some(own) = holder.descriptor.routing() {
-            let part = catalog.table_by_oid(own.find(&key(&holder.descriptor, &own.key)?)?)?;
+        while let Some(partitioning) = holder.descriptor.routing() {
+            let part = catalog
+                .table_by_oid(partitioning.find(&key(&holder.descriptor, &partitioning.key)?)?)?;
             (at, holder) =
                 (part.index_copy(holder.descriptor.indexes[at].oid)?, access_in(catalog, part));
         }
@@ -224,7 +230,7 @@ impl ForeignLink {
         let index = &self.parent.descriptor.indexes[self.index];
         let mut all = index.options.collation.rules.iter();
         all.find(|(at, _)| usize::from(index.columns[**at].column) == self.parent_columns[place])
-            .map(|own| own.1)
+            .map(|collation_rule| collation_rule.1)
     }
 
     /// Returns a text that the values of referring rows share if they refer to the same row.
@@ -232,7 +238,8 @@ impl ForeignLink {
         if self.parent.descriptor.indexes[self.index].options.collation.rules.is_empty() {
             return Ok(encoded(values));
         }
-        let keys = values.iter().enumerate().map(|(at, own)| folded(own.clone(), self.rule(at)));
+        let keys =
+            values.iter().enumerate().map(|(at, value)| folded(value.clone(), self.rule(at)));
         Ok(encoded(&keys.collect::<Result<Row, _>>()?))
     }
 
@@ -268,7 +275,8 @@ impl ForeignLink {
         lock: LockMode,
         context: &Rc<ExecContext>,
     ) -> Result<Vec<(usize, OldRow)>, SqlError> {
-        let (txn, memory_bytes) = (&context.open.txn, context.memory_bytes());
+        let txn = &context.open.txn;
+        let memory_bytes = context.memory_bytes();
         // An action must not change a row that the snapshot lacks. SERIALIZABLE commits at a later timestamp instead.
         let snapshot = (context.open.isolation == Isolation::RepeatableRead
             && lock != LockMode::KeyShared)
@@ -369,8 +377,9 @@ impl ForeignLink {
         let mut found = Vec::new();
         while let Some(rows) = scanner.next(&run).await? {
             for row in rows {
-                let own = [self.child_values(&row.values)];
-                let Some(at) = wanted.get(&self.compared(&self.cast_rows(&own, context)[0])?)
+                let row_values = [self.child_values(&row.values)];
+                let Some(at) =
+                    wanted.get(&self.compared(&self.cast_rows(&row_values, context)[0])?)
                 else {
                     continue;
                 };
@@ -398,10 +407,10 @@ impl ForeignLink {
         let prefixes = indexes.map(|(at, index)| {
             // Values that the foreign key takes as equal must have the same entry.
             let places = index.columns.iter().enumerate().map_while(|(at, key)| {
-                let own = index.options.collation.rules.get(&at);
+                let index_rule = index.options.collation.rules.get(&at);
                 place(key.column)
                     .filter(|place| self.cast_at(*place).is_none())
-                    .filter(|place| self.rule(*place).is_none_or(|rule| Some(rule) == own))
+                    .filter(|place| self.rule(*place).is_none_or(|rule| Some(rule) == index_rule))
             });
             (at, places.collect::<Vec<usize>>())
         });
@@ -428,7 +437,8 @@ impl ForeignLink {
                 format!("{key} is not present in table \"{table}\".")
             }
         };
-        let (table, name) = (&self.child.descriptor.name, &self.key.name);
+        let table = &self.child.descriptor.name;
+        let name = &self.key.name;
         let message = format!(
             "insert or update on table \"{table}\" violates foreign key constraint \"{name}\""
         );
@@ -441,7 +451,8 @@ impl ForeignLink {
 
     /// Returns the error 23503 for a removed key with referring rows.
     fn still_referenced(&self, values: &[Datum], context: &ExecContext) -> SqlError {
-        let (child, parent) = (&self.child.descriptor.name, &self.parent.descriptor.name);
+        let child = &self.child.descriptor.name;
+        let parent = &self.parent.descriptor.name;
         let name = &self.key.name;
         let message = format!(
             "update or delete on table \"{parent}\" violates foreign key constraint \"{name}\" on \

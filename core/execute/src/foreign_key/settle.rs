@@ -77,7 +77,7 @@ pub async fn settle_table(table: u32, context: &ExecContext) -> Result<(), SqlEr
     pending.added.retain(|id, _| id.0 == table);
     pending.removed.retain(|id, _| is_referenced(id));
     pending.entries.retain(|index, _| {
-        matches!(catalog.relation_by_oid(*index), Some(Relation::Index(own, _)) if own.oid == table)
+        matches!(catalog.relation_by_oid(*index), Some(Relation::Index(indexed_table, _)) if indexed_table.oid == table)
     });
     if pending.is_empty() {
         return Ok(());
@@ -106,6 +106,8 @@ async fn check(
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
     let PendingReferences { added, removed, entries, .. } = pending;
+
+    // Check the new entries of exclusion constraints and deferrable keys. Deferred checks are kept for later.
     for (oid, NewEntries { keys, security }) in entries {
         let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else { continue };
         if modes.defers(oid, table.indexes[*at].options.deferred) {
@@ -117,6 +119,8 @@ async fn check(
                 .await?;
         }
     }
+
+    // No row may still refer to a removed key.
     for (id, values) in removed {
         let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
         if modes.is_deferred(&link.key) {
@@ -125,6 +129,8 @@ async fn check(
             check_removed(&link, values, context).await?;
         }
     }
+
+    // Each added reference must have its row.
     for (id, values) in added {
         let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
         if modes.is_deferred(&link.key) {

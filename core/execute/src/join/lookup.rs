@@ -51,7 +51,8 @@ struct FoundRows {
 
 impl LookupJoinOp {
     pub(in super::super) fn new(join: JoinInputs, lookup: &Lookup) -> Self {
-        let (access, lookup) = (reader_of(&lookup.scan), lookup.clone());
+        let access = reader_of(&lookup.scan);
+        let lookup = lookup.clone();
         let found = FoundRows { lookup, access, cost: 0, by_key: BTreeMap::new(), bytes: 0 };
         Self { join: Some(join), rest: Box::new(None), found, lefts: VecDeque::new() }
     }
@@ -105,9 +106,11 @@ impl FoundRows {
         right_keys: &[Expr],
         run: &PlanState,
     ) -> Result<bool, SqlError> {
-        let (Lookup { scan, index, keys: columns, always, rows_max }, access) =
-            (&self.lookup, &self.access);
+        let Lookup { scan, index, keys: columns, always, rows_max } = &self.lookup;
+        let access = &self.access;
         let descriptor = &access.descriptor.indexes[*index];
+
+        // Compute the distinct index keys. Skip a value that no key of the index can equal.
         let mut wanted = BTreeSet::new();
         for key in keys {
             let values = run.values(columns, key).await?;
@@ -117,11 +120,15 @@ impl FoundRows {
             wanted
                 .extend(values.iter().zip(&descriptor.columns).map(value).collect::<Option<Row>>());
         }
+
+        // A whole unique key costs one read. Any other key needs a scan, which costs more.
         let whole = descriptor.unique && columns.len() == descriptor.columns.len();
         self.cost += wanted.len() * if whole { 1 } else { SPAN_COST };
         if !always && *rows_max < self.cost {
             return Ok(false);
         }
+
+        // Read the rows, and group them by their join keys. A null key matches no row.
         let wanted = wanted.into_iter().collect();
         let mut scanner = Scanner::lookup(scan, access, run, *index, wanted)?;
         let mut found_bytes = 0;

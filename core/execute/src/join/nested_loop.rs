@@ -22,20 +22,24 @@ pub(in super::super) fn nested_loop(mut join: JoinInputs) -> BoxOperator {
         if lefts.is_empty() && !join.shape.keeps_right() {
             return Ok(join.left);
         }
-        let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let before = run.context.memory_bytes();
+        let ctes_before = run.cte_bytes();
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while let Some(batch) = join.right.pull(run).await? {
             bytes += bytes_of(&batch);
             rows.extend(batch);
             if !(JobSize { rows: rows.len(), bytes }).is_small(run) {
-                let (left, right) = (resumed(lefts, join.left), resumed(rows, join.right));
+                let left = resumed(lefts, join.left);
+                let right = resumed(rows, join.right);
                 return Ok(hash_join(JoinInputs { left, right, ..join }, JoinMethod::HashRight));
             }
         }
         run.context.release_to(before + run.cte_bytes().saturating_sub(ctes_before));
         run.context.charge(bytes)?;
         let JoinInputs { shape, left, residual: on, .. } = join;
-        let (lefts, seen) = (lefts.into_iter(), vec![false; rows.len()]);
+        let lefts = lefts.into_iter();
+        let seen = vec![false; rows.len()];
         Ok(Box::new(NestedLoopOp { shape, left, on, lefts, probe: None, rows, seen, checked: 0 }))
     })
 }
@@ -63,7 +67,9 @@ impl Operator for NestedLoopOp {
                 };
                 self.lefts = lefts.into_iter();
             }
-            let (mut out, all, on) = (Vec::new(), &self.rows, self.on.as_ref());
+            let mut out = Vec::new();
+            let all = &self.rows;
+            let on = self.on.as_ref();
             while let Some(mut probe) =
                 self.probe.take().or_else(|| self.lefts.next().map(Probe::new))
             {

@@ -29,35 +29,35 @@ impl Scanner {
     /// Adds the steps for the rows of the next round, and for the rounds after it.
     pub(super) async fn next_round(
         &mut self,
-        mut own: Box<NearestRows>,
+        mut nearest: Box<NearestRows>,
         run: &PlanState,
     ) -> Result<(), SqlError> {
-        let (keys, has_more) = match own.is_exact {
-            true => self.exact_round(&mut own, run).await?,
-            false => (self.index_round(&mut own, run).await?, true),
+        let (keys, has_more) = match nearest.is_exact {
+            true => self.exact_round(&mut nearest, run).await?,
+            false => (self.index_round(&mut nearest, run).await?, true),
         };
         for some in keys.chunks(limit::KEYS_READ_MAX) {
             self.steps.push_back(Step::Rows(self.access.routed(some.to_vec())?.into()));
             run.context.tick(some.len()).await;
         }
-        self.steps.extend(has_more.then_some(Step::Nearest(own)));
+        self.steps.extend(has_more.then_some(Step::Nearest(nearest)));
         Ok(())
     }
 
     async fn index_round(
         &self,
-        own: &mut NearestRows,
+        nearest: &mut NearestRows,
         run: &PlanState,
     ) -> Result<Vec<Key>, SqlError> {
-        let (index, settings) =
-            (&self.access.descriptor.indexes[own.index], run.context.settings());
+        let index = &self.access.descriptor.indexes[nearest.index];
+        let settings = run.context.settings();
         let setting = |name| settings.show(name).map(|text| text.parse::<usize>().unwrap_or(1));
         let of_probes = |count| PROBE_KEYS.0 + PROBE_KEYS.1 * count;
         let (first, most, compares_all) = if index.options.method.as_deref() == Some("hnsw") {
             (setting("hnsw.ef_search")?, setting("hnsw.max_scan_tuples")?, false)
         } else {
-            let (probes, [.., lists]) =
-                (setting("ivfflat.probes")?, index.options.vector_parameters());
+            let probes = setting("ivfflat.probes")?;
+            let [.., lists] = index.options.vector_parameters();
             (
                 of_probes(probes.min(lists)),
                 of_probes(setting("ivfflat.max_probes")?),
@@ -65,49 +65,52 @@ impl Scanner {
             )
         };
         let wanted = self.left.filter(|_| self.filter.is_none()).unwrap_or(self.batch);
-        own.count = if own.count == 0 { first.saturating_add(wanted) } else { GROWTH * own.count };
+        nearest.count =
+            if nearest.count == 0 { first.saturating_add(wanted) } else { GROWTH * nearest.count };
         let mut keys = Vec::new();
-        if own.count <= SEARCHED_MAX
+        if nearest.count <= SEARCHED_MAX
             && let Some(search) = VectorSearch::new(&self.access, index, run.command, &run.context)
         {
-            keys = search.keys(&own.value, own.count, compares_all).await?;
+            keys = search.keys(&nearest.value, nearest.count, compares_all).await?;
         }
-        own.is_exact = keys.len() < own.count || most / GROWTH < own.count;
-        keys.retain(|key| own.found.insert(key.clone()));
+        nearest.is_exact = keys.len() < nearest.count || most / GROWTH < nearest.count;
+        keys.retain(|key| nearest.found.insert(key.clone()));
         Ok(keys)
     }
 
     /// Returns the keys of the nearest further rows that pass the filter, and whether there may be more.
     async fn exact_round(
         &self,
-        own: &mut NearestRows,
+        nearest: &mut NearestRows,
         run: &PlanState,
     ) -> Result<(Vec<Key>, bool), SqlError> {
-        own.count = own
+        nearest.count = nearest
             .count
             .saturating_mul(GROWTH)
             .clamp(run.context.services.analytic().block_rows, SORTED_MAX);
-        let (steps, batch) = ([Step::all_rows(&self.access)].into(), limit::VERSIONS_READ_MAX);
-        let (mut all, mut best) =
-            (Self { steps, batch, left: None, ..self.clone() }, BinaryHeap::new());
+        let steps = [Step::all_rows(&self.access)].into();
+        let batch = limit::VERSIONS_READ_MAX;
+        let mut all = Self { steps, batch, left: None, ..self.clone() };
+        let mut best = BinaryHeap::new();
         while let Some(rows) = Box::pin(all.next(run)).await? {
-            for row in rows.into_iter().filter(|row| !own.found.contains(&row.key)) {
+            for row in rows.into_iter().filter(|row| !nearest.found.contains(&row.key)) {
                 budget::check_memory(best.len() * (KEY_BYTES + row.key.0.len()))?;
-                let distance = run.evaluator().value(&own.distance, &row.values).await?;
+                let distance = run.evaluator().value(&nearest.distance, &row.values).await?;
                 // A copy does not keep the whole batch of rows in memory.
                 let place = RankedRow {
                     is_null: distance.is_null(),
                     distance,
                     key: Key::from(row.key.0.to_vec()),
                 };
-                if own.last.as_ref() < Some(&place) {
-                    keep_smallest(&mut best, place, own.count);
+                if nearest.last.as_ref() < Some(&place) {
+                    keep_smallest(&mut best, place, nearest.count);
                 }
                 run.context.tick(2).await;
             }
         }
-        own.last = best.peek().cloned();
-        let (has_more, mut keys) = (best.len() == own.count, Vec::new());
+        nearest.last = best.peek().cloned();
+        let has_more = best.len() == nearest.count;
+        let mut keys = Vec::new();
         while let Some(RankedRow { key, .. }) = best.pop() {
             keys.push(key);
             run.context.tick(2).await;

@@ -41,7 +41,7 @@ pub(crate) async fn selected(
     for value in keys.exprs_mut() {
         *value = Expr::constant(run.value(value).await?);
     }
-    let oids = table.routing().and_then(|own| own.select(&keys));
+    let oids = table.routing().and_then(|partitioning| partitioning.select(&keys));
     Ok(planned
         .scans
         .iter()
@@ -57,12 +57,12 @@ impl PartitionScanners {
         table: &Rc<TableDescriptor>,
         run: &PlanState,
     ) -> Result<Box<Self>, SqlError> {
-        let mut own = Box::<Self>::default();
+        let mut scanners = Box::<Self>::default();
         let Some(planned) = &scan.partitions else {
             let catalog = run.context.catalog()?;
             for part in table.part_oids().filter_map(|oid| catalog.table_by_oid(oid)) {
                 let converted = scan.for_part(table, part);
-                own.add_unplanned(
+                scanners.add_unplanned(
                     Scanner::new(
                         converted.as_ref().unwrap_or(scan),
                         &access_in(&catalog, part),
@@ -72,16 +72,16 @@ impl PartitionScanners {
                 );
                 run.context.tick(4).await;
             }
-            return Ok(own);
+            return Ok(scanners);
         };
         for part in selected(table, planned, run).await? {
-            own.add(Scanner::new(&part, &reader_of(&part), run).await?);
+            scanners.add(Scanner::new(&part, &reader_of(&part), run).await?);
             run.context.tick(4).await;
         }
-        if planned.merges && 1 < own.all.len() {
-            own.order.clone_from(&planned.order);
+        if planned.merges && 1 < scanners.all.len() {
+            scanners.order.clone_from(&planned.order);
         }
-        Ok(own)
+        Ok(scanners)
     }
 
     /// As [`Scanner::lookup`]. A list of values that contains the partition key is searched only in its partition.
@@ -98,9 +98,13 @@ impl PartitionScanners {
         let place = |key: &IndexColumn| {
             given
                 .iter()
-                .position(|own| own.column == key.column && key.column < FIRST_EXPRESSION)
+                .position(|index_column| {
+                    index_column.column == key.column && key.column < FIRST_EXPRESSION
+                })
                 .filter(|at| !index.options.collation.rules.contains_key(at))
         };
+
+        // Assign each list of values to its partition. Without the whole partition key, all partitions get all lists.
         let mut by_part: BTreeMap<u32, Vec<Row>> = BTreeMap::new();
         match table.key.columns.iter().map(place).collect::<Option<Vec<_>>>() {
             Some(places) => {
@@ -117,7 +121,10 @@ impl PartitionScanners {
                 by_part.extend(table.parts.iter().map(|part| (part.oid, wanted.clone())));
             }
         }
-        let (mut own, catalog) = (Box::<Self>::default(), run.context.catalog()?);
+
+        // Create a scanner for each of these partitions, on its copy of the index.
+        let mut scanners = Box::<Self>::default();
+        let catalog = run.context.catalog()?;
         for (oid, wanted) in by_part {
             let (part, at) = catalog
                 .table_by_oid(oid)
@@ -125,7 +132,7 @@ impl PartitionScanners {
                 .ok_or_else(changed_in_use)?;
             work::charge(work::ROW * wanted.len() as u64);
             let converted = scan.for_part(whole, part);
-            own.add_unplanned(Scanner::lookup(
+            scanners.add_unplanned(Scanner::lookup(
                 converted.as_ref().unwrap_or(scan),
                 &access_in(&catalog, part),
                 run,
@@ -133,7 +140,7 @@ impl PartitionScanners {
                 wanted,
             )?);
         }
-        Ok(own)
+        Ok(scanners)
     }
 
     /// Adds a scan that has no node in the plan. The scan of the whole table counts its rows.
@@ -171,27 +178,32 @@ impl Scanner {
         &mut self,
         run: &PlanState,
     ) -> Result<Option<Vec<OldRow>>, SqlError> {
-        let Some(parts) = self.partitions.as_mut().filter(|own| !own.all.is_empty()) else {
+        let Some(parts) = self.partitions.as_mut().filter(|scanners| !scanners.all.is_empty())
+        else {
             return Ok(None);
         };
-        let (count, keys) =
-            (parts.all.len(), Vec::from_iter(parts.order.iter().map(|key| key.expr.clone())));
+        let count = parts.all.len();
+        let keys = Vec::from_iter(parts.order.iter().map(|key| key.expr.clone()));
         let rows = loop {
             run.context.tick(1 + count / 16).await;
+            // Find a partition without buffered rows. A merge is possible only when there is none.
             let Some(at) = parts.all.iter().position(|(_, rows)| rows.is_empty()) else {
                 break parts.merged(self.left.unwrap_or(usize::MAX));
             };
+            // Read its next batch. In a merge, the partitions share the limit on the rows of a batch.
             let (scanner, waiting) = &mut parts.all[at];
             (scanner.lock, scanner.wait, scanner.left) = (self.lock, self.wait, self.left);
             if !keys.is_empty() {
                 scanner.batch = scanner.batch.min(limit::SCAN_ROWS_MAX.div_ceil(count).max(8));
             }
             let mut found = scanner.next(run).await?;
+            // Convert the rows if the columns of the partition differ from those of the table.
             if let Some(values) = self.access.descriptor.columns_over(&scanner.access.descriptor) {
                 for row in found.iter_mut().flatten() {
                     row.values = run.values(&values, &row.values).await?;
                 }
             }
+            // Without an order, return the batch at once. Otherwise buffer its rows with their sort keys.
             match found {
                 None => drop(parts.all.remove(at)),
                 Some(rows) if keys.is_empty() => break rows,

@@ -59,7 +59,8 @@ impl Scanner {
                     .txn
                     .scan_as_of(ScanRequest { rows_max: SPAN_ROWS_MAX, ..request }, run.command)
             });
-        let (batches, mut rows) = (try_join_all(reads).await?, Vec::new());
+        let batches = try_join_all(reads).await?;
+        let mut rows = Vec::new();
         run.read_cost.update(|cost| cost + (batches.len() - 1) as f64 * read_cost(0, false));
         run.context.tick(batches.len()).await;
         self.spans_max *= 2;

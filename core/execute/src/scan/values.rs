@@ -12,6 +12,7 @@ use shardforge_value::datum::Row;
 impl Scanner {
     /// Returns the next rows of a span without filtering them. Returns `None` if it would have to wait.
     fn values_now(&mut self, run: &PlanState) -> Result<Option<Vec<Row>>, SqlError> {
+        // Only a plain read of a span qualifies. The general path handles all other cases.
         let Some(Step::Span(span, route)) = self.steps.front() else { return Ok(None) };
         if self.lock != LockMode::None
             || self.row_ids
@@ -23,9 +24,13 @@ impl Scanner {
         {
             return Ok(None);
         }
-        let (route, index_ref) = (*route, self.access.rows());
+
+        // Decode the rows directly from the cache.
+        let route = *route;
+        let index_ref = self.access.rows();
         let request = self.request(index_ref, span.clone(), route, LockMode::None);
-        let (mut rows, mut failed) = (Vec::with_capacity(request.rows_max.min(FIRST_BATCH)), false);
+        let mut rows = Vec::with_capacity(request.rows_max.min(FIRST_BATCH));
+        let mut failed = false;
         let mut take = |row: &[u8]| match self.decode(row) {
             Ok(values) => rows.push(values),
             Err(_) => failed = true,
@@ -36,6 +41,8 @@ impl Scanner {
         if failed {
             return Ok(None); // a row may need its large values
         }
+
+        // The scanner's state changes only now, so after a `None` the general path can repeat the step.
         self.counters.add(0, rows.len());
         run.read_cost.update(|cost| cost + read_cost(rows.len(), false));
         self.record_request(request.rows_max);

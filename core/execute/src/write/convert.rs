@@ -23,12 +23,12 @@ impl TableWriter<'_> {
     /// Whether rows must be converted for their parts.
     #[inline]
     pub fn converts(&self) -> bool {
-        self.routing.as_ref().is_some_and(|own| own.converts)
+        self.routing.as_ref().is_some_and(|routing| routing.converts)
     }
 
     /// Returns the table that the statement names.
     pub(super) fn named(&self) -> &Rc<TableAccess> {
-        self.routing.as_ref().map_or(&self.access, |own| &own.table)
+        self.routing.as_ref().map_or(&self.access, |routing| &routing.table)
     }
 
     /// Converts a row of the named table for the current part.
@@ -80,8 +80,8 @@ impl TableWriter<'_> {
     ) -> Pending<'r, ()> {
         Box::pin(async move {
             constraints::check_policies(self.named(), self.context, command, true, row).await?;
-            let own = self.stored(row);
-            let checked = self.in_part(async |part| part.check(command, &own).await).await;
+            let stored_row = self.stored(row);
+            let checked = self.in_part(async |part| part.check(command, &stored_row).await).await;
             checked.map_err(|error| self.with_named_row(error, command, row))
         })
     }
@@ -112,8 +112,9 @@ impl TableWriter<'_> {
         assigned: Vec<(usize, bool)>,
     ) -> Pending<'r, bool> {
         Box::pin(async move {
-            let (named, table) =
-                (Rc::clone(&self.named().descriptor), Rc::clone(&self.access.descriptor));
+            // Complete the update in the column layout of the part that stores the row.
+            let named = Rc::clone(&self.named().descriptor);
+            let table = Rc::clone(&self.access.descriptor);
             let old = self.stored_old(old).await?;
             let mut new = old.values.clone();
             table.assign_from(&mut new, &named, row);
@@ -130,10 +131,12 @@ impl TableWriter<'_> {
             {
                 return Ok(false);
             }
+            // Copy the result back. In a partitioned table, the row may now belong to another partition.
             named.assign_from(row, &table, &new);
             if !named.is_family() {
                 return self.begin_move(&old, row).await;
             }
+            // A change of a unique key needs the exclusive lock.
             let mut keys = table
                 .indexes
                 .iter()
@@ -142,8 +145,9 @@ impl TableWriter<'_> {
             if keys.any(|at| old.values[at] != new[at]) {
                 self.lock_again(&old, LockMode::Exclusive).await?;
             }
-            if let Some(own) = &mut self.routing {
-                own.changed = Some((old, new));
+            // Keep both rows for `update_converted`, because the named table may lack some columns of the part.
+            if let Some(routing) = &mut self.routing {
+                routing.changed = Some((old, new));
             }
             Ok(true)
         })
@@ -161,8 +165,8 @@ impl TableWriter<'_> {
             let changed = self
                 .routing
                 .as_mut()
-                .and_then(|own| own.changed.take())
-                .filter(|own| own.0.key == old.key);
+                .and_then(|routing| routing.changed.take())
+                .filter(|change| change.0.key == old.key);
             assert_eq!(
                 changed.is_some(),
                 self.named().descriptor.is_family(),
@@ -170,6 +174,7 @@ impl TableWriter<'_> {
             );
             self.enter_holder(old)?;
             let rows = [Some(&old.values[..]), Some(row)];
+            // Use the rows that `complete_converted` has kept. Otherwise convert them, and enter the new row's partition.
             let (old, new) = match changed {
                 Some(both) => both,
                 None => {
@@ -178,6 +183,7 @@ impl TableWriter<'_> {
                     (old, self.stored(row).into_owned())
                 }
             };
+            // The row moves if its old key is not in that partition.
             if !partition::stores(&self.access.descriptor, &old.key) {
                 self.check_converted(privilege::UPDATE, row).await?;
                 return self.move_row(&old, &new).await;
@@ -194,8 +200,8 @@ impl TableWriter<'_> {
 
     pub(super) fn delete_converted<'r>(&'r mut self, old: &'r OldRow) -> Pending<'r, bool> {
         Box::pin(async move {
-            let own = self.stored_old(old).await?;
-            let is_deleted = self.in_part(async |part| part.delete(&own).await).await?;
+            let stored_old = self.stored_old(old).await?;
+            let is_deleted = self.in_part(async |part| part.delete(&stored_old).await).await?;
             // The named table has kept its own rows.
             if is_deleted && self.access.descriptor.oid != self.named().descriptor.oid {
                 self.capture(TriggerKind::DELETE, [Some(&old.values), None])?;

@@ -40,7 +40,8 @@ impl EntryBlock {
     }
 
     fn into_sorted(self) -> Vec<BulkEntry> {
-        let (bytes, mut start) = (Bytes::from(self.bytes), 0);
+        let bytes = Bytes::from(self.bytes);
+        let mut start = 0;
         let mut entries: Vec<_> = self
             .entries
             .into_iter()
@@ -142,8 +143,8 @@ impl TableWriter<'_> {
     pub async fn put_encoded(&mut self, rows: EncodedRows) -> Result<(), SqlError> {
         for (at, index, entries) in rows {
             self.context.tick(entries.len() / 2).await;
-            let (index_ref, is_unique) =
-                (self.access.index_ref(index), self.access.is_unique(index));
+            let index_ref = self.access.index_ref(index);
+            let is_unique = self.access.is_unique(index);
             for (key, hash, row) in entries {
                 if self.is_bulk {
                     self.bulk_put(at, index, key, hash, row)?;

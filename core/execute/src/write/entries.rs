@@ -45,10 +45,14 @@ impl TableWriter<'_> {
     ///
     /// 23505 for a duplicate. 55P03 if another transaction has locked a unique key; nothing is written then.
     pub async fn backfill(&mut self, at: usize, rows: Vec<Found>) -> Result<(), SqlError> {
-        let (access, context) = (Rc::clone(&self.access), self.context);
-        let (index, wanted, mut entries) =
-            (&access.descriptor.indexes[at], access.key_columns(), Vec::new());
+        let access = Rc::clone(&self.access);
+        let context = self.context;
+        let index = &access.descriptor.indexes[at];
+        let wanted = access.key_columns();
+        let mut entries = Vec::new();
         let needed = Vec::from_iter((0..access.decoder.width()).map(|at| wanted.contains(&at)));
+
+        // Compute the entries of the rows. The terms of an inverted index are written separately.
         for mut found in rows {
             crate::large::restore_one(
                 &access,
@@ -64,6 +68,8 @@ impl TableWriter<'_> {
             entries.extend(constraints::new_entry(&access, context, index, row).await?);
             context.tick(2).await;
         }
+
+        // For a unique index, lock the keys without waiting, and read the entries that exist.
         let index_ref = access.index_ref(index.id);
         let keys: Vec<_> = entries
             .iter()
@@ -76,6 +82,8 @@ impl TableWriter<'_> {
             .get_routed(index_ref, &keys, LockMode::Exclusive, LockWait::No)
             .await?
             .into_iter();
+
+        // Skip an entry that is already stored. An insert over a different entry fails as a duplicate.
         for entry in entries {
             let kind = match stored.next() {
                 None => WriteKind::Put(entry.row),
@@ -105,7 +113,8 @@ impl TableWriter<'_> {
             if self.is_bulk {
                 self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
             } else {
-                let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
+                let index_ref = access.index_ref(index.id);
+                let tag = self.tags[at];
                 let insert = self.new_entry(at, entry.row);
                 self.push(index_ref, entry.hash, entry.key, insert, None, tag);
             }
@@ -117,7 +126,7 @@ impl TableWriter<'_> {
     #[inline]
     pub(super) fn note_primary(&self, row: &[Datum], key: &Key) {
         let table = &self.access.descriptor;
-        if let Some(index) = table.primary().filter(|own| !own.has_exact_keys(table)) {
+        if let Some(index) = table.primary().filter(|primary| !primary.has_exact_keys(table)) {
             let values = constraints::plain_keys(index, row);
             self.context.open.bulk_keys().borrow_mut().written.add(key, values);
         }
@@ -167,7 +176,8 @@ impl TableWriter<'_> {
             }
             let Some(come) = come else { continue };
             note_entry(self.context, index, &come.key)?;
-            let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
+            let index_ref = access.index_ref(index.id);
+            let tag = self.tags[at];
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
             self.push(index_ref, come.hash, come.key, kind, None, tag);
@@ -193,7 +203,8 @@ impl TableWriter<'_> {
     }
 
     pub(super) async fn remove_entries(&mut self, old: &OldRow) -> Result<(), SqlError> {
-        let (access, row) = (Rc::clone(&self.access), (&old.values[..], &old.key));
+        let access = Rc::clone(&self.access);
+        let row = (&old.values[..], &old.key);
         for (at, index) in
             access.descriptor.indexes.iter().enumerate().filter(|(_, index)| !index.primary)
         {
@@ -214,9 +225,10 @@ impl TableWriter<'_> {
         old: Option<(&[Datum], &Key)>,
         new: Option<(&[Datum], &Key)>,
     ) -> Result<(), SqlError> {
-        let (access, context) = (Rc::clone(&self.access), self.context);
-        let (index, same) =
-            (&access.descriptor.indexes[at], old.zip(new).filter(|(old, new)| old.1 == new.1));
+        let access = Rc::clone(&self.access);
+        let context = self.context;
+        let index = &access.descriptor.indexes[at];
+        let same = old.zip(new).filter(|(old, new)| old.1 == new.1);
         if same.is_some_and(|(old, new)| {
             index.ordinals(&access.descriptor).all(|at| is_identical(&old.0[at], &new.0[at]))
         }) {
@@ -235,10 +247,12 @@ impl TableWriter<'_> {
         for (side, (_, row_key)) in
             [old, new].into_iter().enumerate().filter_map(|(side, row)| Some((side, row?)))
         {
-            for (key, term) in
-                terms[side].iter().filter(|own| !(keeps_common && terms[1 - side].contains(own)))
+            for (key, term) in terms[side]
+                .iter()
+                .filter(|keyed_term| !(keeps_common && terms[1 - side].contains(keyed_term)))
             {
-                let (id, tag) = (index.term_id(), self.tags.get(at).copied().unwrap_or_default());
+                let id = index.term_id();
+                let tag = self.tags.get(at).copied().unwrap_or_default();
                 let IndexEntry { key, hash, row } = access.term_entry((id, *key), term, row_key)?;
                 match side {
                     0 => self.push(access.index_ref(id), hash, key, WriteKind::Delete, None, tag),

@@ -33,13 +33,14 @@ impl TableWriter<'_> {
     }
 
     pub(super) async fn append(&mut self) -> Result<(), SqlError> {
-        let (context, capacity) = (self.context, self.unsent);
+        let context = self.context;
+        let capacity = self.unsent;
         let mut others = context.open.unsent.writes.replace(Vec::with_capacity(capacity));
         // A routine may have failed to send an earlier part of the writes.
         self.flush_writes().await?;
         while let Some(index) = others.first().map(|write| write.index_ref) {
-            let mut own = others;
-            others = own.extract_if(.., |write| write.index_ref != index).collect();
+            let mut index_writes = others;
+            others = index_writes.extract_if(.., |write| write.index_ref != index).collect();
             let refusals = self
                 .refusals
                 .get_or_insert_default()
@@ -47,20 +48,21 @@ impl TableWriter<'_> {
                 .or_default();
             // Each appended batch waits for the disk, and a partition may get only a few of the rows.
             if *refusals < REFUSALS_MAX
-                && (self.routing.is_none() || knob::statement_flush_writes() <= own.len())
+                && (self.routing.is_none() || knob::statement_flush_writes() <= index_writes.len())
             {
-                own = self
+                index_writes = self
                     .context
                     .open
                     .txn
-                    .append(own)
+                    .append(index_writes)
                     .await
                     .map_err(|error| context.write_error(error))?;
-                *refusals = if own.is_empty() { 0 } else { *refusals + 1 };
+                *refusals = if index_writes.is_empty() { 0 } else { *refusals + 1 };
             }
-            let mut own = own.into_iter();
-            while 0 < own.len() {
-                let writes = own.by_ref().take(knob::statement_flush_writes()).collect();
+            let mut remaining_writes = index_writes.into_iter();
+            while 0 < remaining_writes.len() {
+                let writes =
+                    remaining_writes.by_ref().take(knob::statement_flush_writes()).collect();
                 context.open.txn.write(writes).await.map_err(|error| context.write_error(error))?;
                 self.context.tick(knob::statement_flush_writes()).await;
             }
@@ -117,6 +119,8 @@ impl TableWriter<'_> {
     /// Checks for duplicates among the stored rows. Keys above all earlier ones need no check.
     async fn check_bulk(&self, batches: &[(IndexId, Vec<BulkEntry>)]) -> Result<(), SqlError> {
         let table = self.access.descriptor.id;
+
+        // Collect the keys of unique indexes that are not above all earlier keys.
         let mut doubtful: BTreeMap<IndexId, Vec<(Key, u16)>> = BTreeMap::new();
         {
             let mut keys = self.context.open.bulk_keys().borrow_mut();
@@ -135,6 +139,8 @@ impl TableWriter<'_> {
                 }
             }
         }
+
+        // Read these keys. Any stored row among them is a duplicate.
         for (index, keys) in doubtful {
             let found = self
                 .context

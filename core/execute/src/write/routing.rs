@@ -36,10 +36,10 @@ pub(super) struct Routing {
 impl Routing {
     pub(super) fn new(table: &Rc<TableAccess>, context: &ExecContext) -> Box<Self> {
         let runs_routines = context.catalog().is_ok_and(|catalog| {
-            catalog.partition_tree(&table.descriptor).any(|own| {
-                !own.triggers.is_empty()
-                    || own.checks.iter().any(|check| !check.expr.resolved.routines.is_empty())
-                    || own.indexes.iter().any(|index| index.options.is_checked_later())
+            catalog.partition_tree(&table.descriptor).any(|partition| {
+                !partition.triggers.is_empty()
+                    || partition.checks.iter().any(|check| !check.expr.resolved.routines.is_empty())
+                    || partition.indexes.iter().any(|index| index.options.is_checked_later())
             })
         });
         Box::new(Self {
@@ -50,7 +50,9 @@ impl Routing {
             changed: None,
             converts: table.descriptor.is_family()
                 || context.catalog().is_ok_and(|catalog| {
-                    catalog.partition_tree(&table.descriptor).any(|own| own.is_reordered())
+                    catalog
+                        .partition_tree(&table.descriptor)
+                        .any(|partition| partition.is_reordered())
                 }),
             tags: BTreeMap::new(),
         })
@@ -60,18 +62,18 @@ impl Routing {
 impl TableWriter<'_> {
     /// Makes a change of a row's partition an error, for ON CONFLICT.
     pub fn refuse_moves(&mut self) {
-        self.routing.iter_mut().for_each(|own| own.allows_moves = false);
+        self.routing.iter_mut().for_each(|routing| routing.allows_moves = false);
     }
 
     /// Sets the events whose transition tables get the old and the new form of a moved row.
     pub fn capture_moves_as(&mut self, events: [Option<u8>; 2]) {
-        self.routing.iter_mut().for_each(|own| own.move_events = events);
+        self.routing.iter_mut().for_each(|routing| routing.move_events = events);
     }
 
     /// Keeps a row for a transition table. It leaves the current partition if `side` is 0, and enters it if `side` is 1.
     fn capture_moved(&self, side: usize, row: &[Datum]) -> Result<(), SqlError> {
         let named = &self.named().descriptor;
-        let event = self.routing.as_ref().and_then(|own| own.move_events[side]);
+        let event = self.routing.as_ref().and_then(|routing| routing.move_events[side]);
         let Some(event) = event.filter(|_| !named.triggers.is_empty()) else { return Ok(()) };
         let row = named.row_from(&self.access.descriptor, row);
         self.capture(event, [0, 1].map(|at| (at == side).then_some(&row[..])))
@@ -95,19 +97,19 @@ impl TableWriter<'_> {
     /// Turns to the partition of a stored row.
     #[inline]
     pub(super) fn enter_holder(&mut self, old: &OldRow) -> Result<(), SqlError> {
-        if let Some(own) = self.routing.as_ref().filter(|_| {
+        if let Some(routing) = self.routing.as_ref().filter(|_| {
             self.access.descriptor.is_family()
                 || !partition::stores(&self.access.descriptor, &old.key)
         }) {
-            self.enter(partition::holder(&own.table, &old.key, self.context)?);
+            self.enter(partition::holder(&routing.table, &old.key, self.context)?);
         }
         Ok(())
     }
 
     /// Turns to the partition that must store a row.
     pub async fn enter_destination(&mut self, row: &[Datum]) -> Result<(), SqlError> {
-        if let Some(own) = &self.routing {
-            let part = partition::destination(&own.table, row, self.context).await?;
+        if let Some(routing) = &self.routing {
+            let part = partition::destination(&routing.table, row, self.context).await?;
             self.enter(part);
         }
         Ok(())
@@ -133,18 +135,24 @@ impl TableWriter<'_> {
     /// As [`Self::complete`].
     pub(super) async fn complete_routed(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
         self.round_times(row).await?;
-        if let Some(own) = self.routing.as_ref().filter(|own| own.table.descriptor.parent.is_some())
+        if let Some(routing) =
+            self.routing.as_ref().filter(|routing| routing.table.descriptor.parent.is_some())
         {
-            partition::check_within(&own.table.descriptor, privilege::INSERT, row, self.context)
-                .await?;
+            partition::check_within(
+                &routing.table.descriptor,
+                privilege::INSERT,
+                row,
+                self.context,
+            )
+            .await?;
         }
         self.enter_destination(row).await?;
         if !self.converts() {
             return self.complete_entered(row).await;
         }
-        let mut own = self.stored(row).into_owned();
-        let is_kept = self.complete_entered(&mut own).await?;
-        self.named().descriptor.assign_from(row, &self.access.descriptor, &own);
+        let mut stored_row = self.stored(row).into_owned();
+        let is_kept = self.complete_entered(&mut stored_row).await?;
+        self.named().descriptor.assign_from(row, &self.access.descriptor, &stored_row);
         Ok(is_kept)
     }
 
@@ -159,8 +167,8 @@ impl TableWriter<'_> {
             && let Err(error) =
                 partition::check_bound(&self.access, privilege::INSERT, row, self.context).await
         {
-            let is_inherited = table.triggers.iter().any(|own| {
-                own.kind.has(TriggerKind::BEFORE) && table.original_of(own.oid).is_some()
+            let is_inherited = table.triggers.iter().any(|trigger| {
+                trigger.kind.has(TriggerKind::BEFORE) && table.original_of(trigger.oid).is_some()
             });
             return Err(if is_inherited && error.state == sqlstate::CHECK_VIOLATION {
                 SqlError::unsupported(
@@ -184,7 +192,7 @@ impl TableWriter<'_> {
         if partition::is_within(&self.access.descriptor, &self.stored(row), self.context).await? {
             return Ok(true);
         }
-        if self.routing.as_ref().is_some_and(|own| !own.allows_moves) {
+        if self.routing.as_ref().is_some_and(|routing| !routing.allows_moves) {
             return Err(SqlError::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
                 "invalid ON UPDATE specification",

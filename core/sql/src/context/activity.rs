@@ -227,8 +227,8 @@ pub enum InterruptionProof {
 impl Services {
     /// Returns the sessions of this node.
     pub async fn own_sessions(&self) -> Vec<SessionView> {
-        let of_cell = |own: Rc<Self>| async move {
-            let clients = own.clients.borrow();
+        let of_cell = |services: Rc<Self>| async move {
+            let clients = services.clients.borrow();
             Vec::from_iter(
                 clients.iter().map(|(process, client)| SessionView::of(*process, client)),
             )
@@ -254,11 +254,13 @@ impl Services {
 
     /// Interrupts a session of this node. Does nothing if the proof is wrong.
     pub fn interrupt_here(&self, order: InterruptOrder) {
-        let cell = self.common.sessions.lock().by_process.get(&order.process).map(|own| own.cell);
+        let cell =
+            self.common.sessions.lock().by_process.get(&order.process).map(|session| session.cell);
         let cells = &self.source.cells;
         if let Some(cell) = cell.filter(|cell| *cell != cells.me()) {
-            return cells
-                .send(cell, move |own: Rc<Self>| own.clock.urgently(|| own.interrupt_here(order)));
+            return cells.send(cell, move |services: Rc<Self>| {
+                services.clock.urgently(|| services.interrupt_here(order))
+            });
         }
         let clients = self.clients.borrow();
         let Some(client) = clients.get(&order.process) else { return };
@@ -279,8 +281,8 @@ impl Services {
     async fn lock_holders(self: Rc<Self>) -> Vec<(TxnId, u32, bool)> {
         let mut all = Vec::new();
         for (process, ClientInfo { activity, .. }) in &*self.clients.borrow() {
-            let (txn, advisory) =
-                (activity.transaction().map(|open| open.txn.id()), &activity.advisory);
+            let txn = activity.transaction().map(|open| open.txn.id());
+            let advisory = &activity.advisory;
             let ids = [txn, advisory.holder().or(advisory.waiting_holder())].into_iter().flatten();
             all.extend(ids.map(|id| (id, *process, advisory.is_waiting())));
         }
@@ -297,7 +299,8 @@ pub async fn describe_deadlock(services: &Services, cycle: &str) -> Option<Strin
     let mut lines = Vec::new();
     for wait in cycle.split("; ") {
         let (waiter, blocker) = wait.split_once(" waits for ")?;
-        let ((_, waiter, is_advisory), (_, blocker, _)) = (process(waiter)?, process(blocker)?);
+        let (_, waiter, is_advisory) = process(waiter)?;
+        let (_, blocker, _) = process(blocker)?;
         // A session with advisory locks and its transaction are two members of the cycle.
         if waiter != blocker {
             let lock = match is_advisory {

@@ -92,11 +92,11 @@ pub fn note_replaced(context: &ExecContext, old: &Key, new: Option<&Key>) {
 fn of_key(context: &ExecContext, table: u32, key: &[u8]) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
     // The keys of partitions and of children can be equal but for their table.
-    let own = catalog
-        .table_by_oid(table)
-        .filter(|own| own.parent.is_none() && key.starts_with(&own.id.0.to_be_bytes()));
-    let number = match (own, key.split_last_chunk()) {
-        (Some(own), Some((start, counter))) if own.hidden_rowid => {
+    let descriptor = catalog.table_by_oid(table).filter(|descriptor| {
+        descriptor.parent.is_none() && key.starts_with(&descriptor.id.0.to_be_bytes())
+    });
+    let number = match (descriptor, key.split_last_chunk()) {
+        (Some(descriptor), Some((start, counter))) if descriptor.hidden_rowid => {
             let counter = i64::from_be_bytes(*counter) & i64::MAX;
             let run = recorded(
                 &key[..key.len() - 3],
@@ -106,7 +106,7 @@ fn of_key(context: &ExecContext, table: u32, key: &[u8]) -> Result<Datum, SqlErr
             )?;
             run * RUN + counter % RUN
         }
-        (Some(own), _) if let Some(number) = integer(own, key) => number,
+        (Some(descriptor), _) if let Some(number) = integer(descriptor, key) => number,
         _ => recorded(key, hash(key), FIRST_HASH..2 * FIRST_HASH, context)?,
     };
     Ok(datum(number))
@@ -157,7 +157,7 @@ fn integer_key(table: &TableDescriptor) -> Option<(&DataType, bool)> {
 fn integer(table: &TableDescriptor, key: &[u8]) -> Option<i64> {
     let (ty, descending) = integer_key(table)?;
     let value = decode_key_column(&mut KeyReader::new(key.get(PREFIX_BYTES..)?), ty, descending);
-    value.ok()?.as_i64().filter(|own| (0..FIRST_HASH).contains(own))
+    value.ok()?.as_i64().filter(|number| (0..FIRST_HASH).contains(number))
 }
 
 /// The inverse of [`integer`].
@@ -171,11 +171,12 @@ fn key_of_integer(table: &TableAccess, number: i64) -> Option<Key> {
 
 /// Returns the keys of the rows that can have these addresses. Returns `None` if one is not recorded.
 pub fn keys(addresses: &[Datum], table: &TableAccess, context: &ExecContext) -> Option<Vec<Key>> {
-    let (known, prefix, mut keys) =
-        (context.open.addresses.borrow(), table.prefix(IndexId(0)), Vec::new());
+    let known = context.open.addresses.borrow();
+    let prefix = table.prefix(IndexId(0));
+    let mut keys = Vec::new();
     for address in addresses {
-        let Datum::Compound(own) = address else { continue };
-        let key = match own.number(0) * OFFSETS + own.number(1) - 1 {
+        let Datum::Compound(tid) = address else { continue };
+        let key = match tid.number(0) * OFFSETS + tid.number(1) - 1 {
             number @ FIRST_HASH.. => Some(known.0.get(&number)?.clone()),
             number if table.descriptor.hidden_rowid => Some(Key::from(
                 [&known.0.get(&(number / RUN))?.0[..], &number.to_be_bytes()[5..]].concat(),

@@ -36,7 +36,8 @@ pub async fn perform(
 ) -> Result<Datum, SqlError> {
     context.begin_unrepeatable_wait().await;
     let key = key_of(context.facts.database.oid, args);
-    let (locks, open) = (&context.facts.advisory, &context.open);
+    let locks = &context.facts.advisory;
+    let open = &context.open;
     match call {
         AdvisoryCall::Lock(_) | AdvisoryCall::TryLock(_)
             if context.services.source.lacks_majority() =>
@@ -44,6 +45,7 @@ pub async fn perform(
             Err(write_without_majority("a request for an advisory lock"))
         }
         AdvisoryCall::Lock(kind) | AdvisoryCall::TryLock(kind) => {
+            // The `try` functions do not wait, and return false if the lock is not free.
             let is_try = matches!(call, AdvisoryCall::TryLock(_));
             let wait = if is_try { LockWait::No } else { context.facts.wait };
             match locks.lock(&open.txn, key, kind, wait).await {
@@ -61,6 +63,7 @@ pub async fn perform(
             Ok(if is_try { Datum::Bool(true) } else { Datum::text("") })
         }
         AdvisoryCall::Unlock { shared } => {
+            // Releasing a lock that is not held is only a warning, as in PostgreSQL.
             let was_held = locks.unlock(&key, shared).await;
             if !was_held {
                 let mode = if shared { "ShareLock" } else { "ExclusiveLock" };

@@ -62,7 +62,8 @@ impl SessionAudit {
             return;
         }
         if denials.kinds() == 1 {
-            let (audit, weak) = (Rc::clone(self), Rc::downgrade(services));
+            let audit = Rc::clone(self);
+            let weak = Rc::downgrade(services);
             self.denials_end.set(services.clock.now().mono + MERGE_PERIOD);
             let end = services.clock.sleep_until(self.denials_end.get());
             services.clock.spawn_detached(async move {
@@ -103,7 +104,8 @@ impl SessionAudit {
 impl ExecContext {
     /// Records an error that a routine catches, if it is a denial.
     pub async fn audit_error(&self, error: &SqlError) {
-        let (facts, audit) = (&self.facts, &self.facts.objects.audit);
+        let facts = &self.facts;
+        let audit = &self.facts.objects.audit;
         let names = [&*facts.roles.login.name, &facts.user.name, &facts.database.name];
         audit.note_error(&self.services, error, names);
         audit.pace_denials(&self.services).await;
@@ -147,7 +149,8 @@ impl ExecContext {
         changes: impl IntoIterator<Item = AuditRecord>,
         catalog: &Catalog,
     ) -> Result<(), SqlError> {
-        let (is_superuser, mut waits) = (self.authority(catalog).is_superuser(), true);
+        let is_superuser = self.authority(catalog).is_superuser();
+        let mut waits = true;
         for change in changes {
             self.tick(RECORD_ROWS).await;
             if !is_superuser {
@@ -165,7 +168,8 @@ impl ExecContext {
 
     /// Waits until the queue of the audit log has space. Returns `false` after the timeout.
     async fn await_audit_queue(&self) -> bool {
-        let (clock, node) = (&self.services.clock, &self.services.config.node_services);
+        let clock = &self.services.clock;
+        let node = &self.services.config.node_services;
         let deadline = clock.now().mono + QUEUE_TIMEOUT;
         while node.has_audit_backlog() && clock.now().mono < deadline {
             clock.sleep(QUEUE_POLL).await;

@@ -38,7 +38,7 @@ pub struct PlanAccess {
 
 impl PlanAccess {
     pub fn is_for(&self, role: u32) -> bool {
-        self.role.is_none_or(|own| own == role)
+        self.role.is_none_or(|plan_role| plan_role == role)
     }
 
     pub fn is_authorized(&self, role: u32) -> bool {
@@ -50,15 +50,15 @@ impl PlanAccess {
 pub fn usable_path(path: &Rc<[String]>, authority: Authority<'_>) -> Rc<[String]> {
     let is_usable = |name: &&String| {
         is_temporary(name)
-            || authority.catalog.present().schema(authority.database, name).is_none_or(|own| {
+            || authority.catalog.present().schema(authority.database, name).is_none_or(|schema| {
                 // Every role may use a built-in schema until its privileges change.
                 let stored = authority.catalog.present().security.protections.get(&(
-                    own.database,
-                    own.oid,
+                    schema.database,
+                    schema.oid,
                     None,
                 ));
-                own.oid < FIRST_USER_OID && stored.is_none()
-                    || authority.authorize(Operation::Whole(privilege::USAGE), own.oid).is_ok()
+                schema.oid < FIRST_USER_OID && stored.is_none()
+                    || authority.authorize(Operation::Whole(privilege::USAGE), schema.oid).is_ok()
             })
     };
     if authority.is_superuser() || path.iter().all(|name| is_usable(&name)) {
@@ -92,15 +92,15 @@ impl ExecContext {
 
     /// Fails with 42501 unless the current role may call the only built-in function with this name.
     pub fn authorize_built_in(&self, name: &str) -> Result<(), SqlError> {
-        let oid = candidates(name).first().map_or(u32::MAX, |own| own.oid);
+        let oid = candidates(name).first().map_or(u32::MAX, |function| function.oid);
         self.authority(&*self.catalog()?).authorize(Operation::Whole(privilege::EXECUTE), oid)
     }
 
     /// Returns whether a relation stores temporary data. Fails with 0A000 if that belongs to another session.
     pub fn check_session(&self, catalog: &Catalog, oid: u32) -> Result<bool, SqlError> {
-        match catalog.relation_by_oid(oid).filter(|own| is_temporary(own.schema())) {
+        match catalog.relation_by_oid(oid).filter(|relation| is_temporary(relation.schema())) {
             None | Some(Relation::View(_)) => Ok(false),
-            Some(own) if own.schema() == self.facts.temporary.schema() => Ok(true),
+            Some(relation) if relation.schema() == self.facts.temporary.schema() => Ok(true),
             Some(_) => Err(SqlError::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
                 "cannot access temporary tables of other sessions",
@@ -139,11 +139,13 @@ impl ExecContext {
 
     /// Authorizes all operations of a plan that was made with this version of the catalog.
     pub fn authorize_plan(&self, access: &PlanAccess, version: u64) -> Result<(), SqlError> {
-        let (role, mut is_shared) = (
-            self.plan_role(),
-            !self.open.has_own_catalog() && self.open.txn.catalog_version() == version,
-        );
+        // The plan caches the roles that were authorized. They count only for an unchanged catalog of its version.
+        let role = self.plan_role();
+        let mut is_shared =
+            !self.open.has_own_catalog() && self.open.txn.catalog_version() == version;
         let is_known = is_shared && access.authorized.borrow().contains(&role);
+
+        // Check each required privilege. A requirement can have its own role, such as the owner of a view.
         if !is_known && !access.requirements.is_empty() {
             let catalog = self.catalog()?;
             for needed in &access.requirements {
@@ -163,6 +165,7 @@ impl ExecContext {
             if !access.is_for(self.applier().unwrap_or(role)) {
                 return Err(self.denied("the plan has the policies of another role"));
             }
+            // Cache the result if it also holds for other sessions.
             if is_shared
                 && access.is_for(role)
                 && catalog.version() == version
@@ -171,6 +174,8 @@ impl ExecContext {
                 access.authorized.borrow_mut().push(role);
             }
         }
+
+        // These checks depend on settings of the session, so they are never cached.
         if let Some(name) = &access.view
             && self.settings().show("restrict_nonsystem_relation_kind")?.contains("view")
         {
@@ -207,19 +212,20 @@ impl ExecContext {
             Authority { role, ..self.authority(catalog) }.policies(needed.object)?;
             catalog.table_by_oid(needed.object)
         });
-        let name = table.map_or("", |own| own.name.as_str());
+        let name = table.map_or("", |table| table.name.as_str());
         let error = self.denied(format!(
             "query would be affected by row-level security policy for table \"{name}\""
         ));
-        match table.is_some_and(|own| own.owner == self.plan_role()) {
+        match table.is_some_and(|table| table.owner == self.plan_role()) {
 true => error.hint("To disable the policy for the table's owner, use ALTER TABLE NO FORCE ROW LEVEL SECURITY."),
 false => error,
 }
     }
 
     fn is_own_schema(&self, catalog: &Catalog, oid: u32) -> bool {
-        let own = catalog.schema(self.facts.database.oid, &self.facts.temporary.schema());
-        own.is_some_and(|schema| schema.oid == oid)
+        let temporary_schema =
+            catalog.schema(self.facts.database.oid, &self.facts.temporary.schema());
+        temporary_schema.is_some_and(|schema| schema.oid == oid)
     }
 
     /// Returns the role whose policies apply, if this is a statement of a subscription's worker.

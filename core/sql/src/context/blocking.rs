@@ -16,9 +16,10 @@ impl OpenView {
     /// Whether a phase of an index build has to wait for this transaction, if the transaction is older.
     pub fn delays_build(&self, table: TableId, phase: BuildPhase) -> bool {
         let descriptors = SystemTable::Tables.index_ref().table;
-        self.tables.iter().any(|(own, what, _)| {
-            *own == descriptors
-                || *own == table && (*what == TableUse::Write || phase == BuildPhase::Replaced)
+        self.tables.iter().any(|(used_table, what, _)| {
+            *used_table == descriptors
+                || *used_table == table
+                    && (*what == TableUse::Write || phase == BuildPhase::Replaced)
         })
     }
 }
@@ -28,13 +29,15 @@ async fn builds_of(
     session: &SessionView,
     context: &ExecContext,
 ) -> Option<Vec<(TableId, BuildPhase)>> {
-    let (catalog, mut all) = (context.services.catalog.newest()?, Vec::new());
+    let catalog = context.services.catalog.newest()?;
+    let mut all = Vec::new();
     for table in catalog.tables(catalog.database(&session.database)?.oid) {
         let builds = table.indexes.iter().filter_map(|index| index.options.build);
-        let running = builds.filter(|own| {
-            own.session == (session.process, session.connected) && own.phase != BuildPhase::Failed
+        let running = builds.filter(|build| {
+            build.session == (session.process, session.connected)
+                && build.phase != BuildPhase::Failed
         });
-        all.extend(running.map(|own| (table.id, own.phase)));
+        all.extend(running.map(|build| (table.id, build.phase)));
         context.tick(1).await;
     }
     Some(all)
@@ -58,8 +61,8 @@ impl SessionView {
         let wanted = self.advisory.last().filter(|(.., is_granted)| !is_granted);
         closed.any(|(table, from, _)| self.awaits_user(*table, *from, other))
             || wanted.is_some_and(|(key, mode, _)| {
-                other.advisory.iter().any(|(own, held, is_granted)| {
-                    *is_granted && own == key && !held.is_compatible(*mode)
+                other.advisory.iter().any(|(held_key, held, is_granted)| {
+                    *is_granted && held_key == key && !held.is_compatible(*mode)
                 })
             })
     }
@@ -71,7 +74,8 @@ pub async fn blockers<'a>(
     all: &'a [SessionView],
     context: &ExecContext,
 ) -> Vec<&'a SessionView> {
-    let (mut holders, mut found) = (Vec::new(), Vec::new());
+    let mut holders = Vec::new();
+    let mut found = Vec::new();
     if let Some(OpenView { waits_since: Some(_), waiter: Some((txn, shard)), .. }) = session.open
         && let Ok(ShardResponse::Users(users)) =
             context.services.source.ask(shard, RequestBody::Blockers { txn }).await
@@ -105,15 +109,17 @@ pub async fn blockers<'a>(
 /// `pg_blocking_pids`. With a list of processes as second argument, returns whether one of them is a blocker.
 pub async fn processes(args: &[Datum], context: &ExecContext) -> Result<Datum, SqlError> {
     context.begin_unrepeatable_wait().await;
-    let (process, all) = (args[0].get::<i64>()?, context.services.all_sessions().await);
-    let found = match all.iter().find(|own| i64::from(own.process) == process) {
+    let process = args[0].get::<i64>()?;
+    let all = context.services.all_sessions().await;
+    let found = match all.iter().find(|session| i64::from(session.process) == process) {
         Some(session) => blockers(session, &all, context).await,
         None => Vec::new(),
     };
-    let found: Vec<_> = found.iter().map(|own| Datum::Int4(own.process.cast_signed())).collect();
+    let found: Vec<_> =
+        found.iter().map(|blocker| Datum::Int4(blocker.process.cast_signed())).collect();
     let Some(Datum::Array(listed)) = args.get(1) else {
         return Ok(Datum::array(DataType::Int4, found));
     };
     context.tick(found.len() * listed.items.len()).await;
-    Ok(Datum::Bool(found.iter().any(|own| listed.items.contains(own))))
+    Ok(Datum::Bool(found.iter().any(|blocker| listed.items.contains(blocker))))
 }

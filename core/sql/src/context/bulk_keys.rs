@@ -36,10 +36,10 @@ impl BulkKeys {
         let name = |access: &TableAccess| {
             access.descriptor.indexes.get(index).map(|index| index.name.clone())
         };
-        let same = |(held, at, own): &(Rc<TableAccess>, usize, ErrorReaders)| {
+        let same = |(held, at, held_readers): &(Rc<TableAccess>, usize, ErrorReaders)| {
             *at == index
                 && held.descriptor.id == access.descriptor.id
-                && *own == readers
+                && *held_readers == readers
                 && (held.descriptor.version == access.descriptor.version
                     || name(held) == name(access))
         };
@@ -158,7 +158,8 @@ mod tests {
     #[test]
     fn only_keys_above_all_earlier_ones_need_no_check() {
         let mut keys = BulkKeys::default();
-        let (table, index) = (TableId(1), IndexId(0));
+        let table = TableId(1);
+        let index = IndexId(0);
         assert!(keys.are_larger(table, index, (&key(3), &key(5))));
         assert!(!keys.are_larger(table, index, (&key(5), &key(7))), "key 5 exists");
         assert!(!keys.is_larger(table, index, &key(4)));

@@ -26,9 +26,12 @@ impl CallPlace {
         let mut text = String::new();
         for call in std::iter::successors(Some(self), |call| call.caller.as_deref()) {
             let title = &call.title;
-            if let Some(own) = call.statement.borrow().as_ref().filter(|own| !own.kind.is_empty()) {
-                let shown = &own.text[..own.text.floor_char_boundary(CONTEXT_BYTES_MAX / 2)];
-                text += &format!("{} \"{shown}\"\n", own.kind);
+            if let Some(statement) =
+                call.statement.borrow().as_ref().filter(|statement| !statement.kind.is_empty())
+            {
+                let shown =
+                    &statement.text[..statement.text.floor_char_boundary(CONTEXT_BYTES_MAX / 2)];
+                text += &format!("{} \"{shown}\"\n", statement.kind);
             }
             text += &match call.step.get() {
                 _ if title.is_empty() => continue,
@@ -76,7 +79,7 @@ impl super::execution::ExecContext {
     ) -> Result<(), SqlError> {
         let is_in = |setting: &str| {
             let list = self.settings().show(setting).unwrap_or_default().to_ascii_lowercase();
-            list.split(',').any(|own| [check, "all"].contains(&own.trim()))
+            list.split(',').any(|listed_check| [check, "all"].contains(&listed_check.trim()))
         };
         if is_in("plpgsql.extra_errors") {
             return Err(error("extra_errors"));

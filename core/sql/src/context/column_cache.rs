@@ -108,28 +108,29 @@ impl ColumnCache {
     /// table that is larger than the cache keeps its first blocks.
     pub fn insert(&mut self, key: (TableShape, u64), block: ColumnBlock, bytes_max: usize) {
         let (table, scan) = key;
-        let Some(own) = self.tables.get_mut(&table) else { return };
-        while let Some((start, old)) = own
+        let Some(cached_table) = self.tables.get_mut(&table) else { return };
+        while let Some((start, old)) = cached_table
             .blocks
             .range::<Key, _>((Bound::Unbounded, Bound::Excluded(&block.span.end)))
             .next_back()
             && block.span.start < old.span.end
         {
             self.bytes -= old.size_bytes();
-            own.blocks.remove(&start.clone());
+            cached_table.blocks.remove(&start.clone());
         }
         while bytes_max < self.bytes + block.size_bytes() {
             if !self.evict_before(scan) {
                 return;
             }
         }
-        if let Some(own) = self.tables.get_mut(&table) {
+        if let Some(cached_table) = self.tables.get_mut(&table) {
             self.bytes += block.size_bytes();
-            own.used
+            cached_table
+                .used
                 .iter_mut()
                 .zip(&block.columns)
                 .for_each(|(used, column)| *used = u64::from(column.is_some()).max(*used));
-            own.blocks.insert(block.span.start.clone(), Arc::new(block));
+            cached_table.blocks.insert(block.span.start.clone(), Arc::new(block));
         }
     }
 

@@ -66,7 +66,8 @@ impl ExecContext {
     /// Keys are checked in batches or by the commit. PostgreSQL checks them with their row, so a duplicate key among the
     /// rows so far comes before `error`.
     pub async fn first_error(&self, error: SqlError) -> SqlError {
-        let (txn, writes) = (&self.open.txn, self.nesting.discarded.take());
+        let txn = &self.open.txn;
+        let writes = self.nesting.discarded.take();
         let is_of_value = matches!(error.state.as_str().get(..2), Some("22" | "23" | "44"));
         if !is_of_value || error.state == sqlstate::UNIQUE_VIOLATION {
             return error;
@@ -89,7 +90,9 @@ impl ExecContext {
             return Err(failure.clone());
         }
         let failed = |error| unsent.failure.borrow_mut().insert(self.write_error(error)).clone();
-        let (txn, writes, changes) = (&self.open.txn, unsent.writes.take(), unsent.changes.take());
+        let txn = &self.open.txn;
+        let writes = unsent.writes.take();
+        let changes = unsent.changes.take();
         if !writes.is_empty() {
             txn.write(writes).await.map_err(failed)?;
         }

@@ -35,7 +35,7 @@ pub struct SessionList {
 
 impl SessionList {
     pub fn count_in(&self, database: &str) -> usize {
-        self.by_process.values().filter(|own| own.database == database).count()
+        self.by_process.values().filter(|session| session.database == database).count()
     }
 }
 
@@ -74,8 +74,8 @@ impl CommonServices {
 
     /// Changes the progress that the views show for a session.
     pub fn change_progress(&self, process: u32, change: impl FnOnce(&mut (u32, i64))) {
-        if let Some(own) = self.sessions.lock().by_process.get_mut(&process) {
-            change(&mut own.progress);
+        if let Some(session) = self.sessions.lock().by_process.get_mut(&process) {
+            change(&mut session.progress);
         }
     }
 }

@@ -36,20 +36,21 @@ impl CursorTracking {
         used: &[(TableId, TableUse)],
         context: &ExecContext,
     ) -> Result<Self, SqlError> {
-        let (catalog, mut state, mut own) =
-            (context.catalog()?, context.open.routines.borrow_mut(), Self::default());
-        own.used.extend(used.iter().map(|(table, _)| *table));
+        let catalog = context.catalog()?;
+        let mut state = context.open.routines.borrow_mut();
+        let mut tracking = Self::default();
+        tracking.used.extend(used.iter().map(|(table, _)| *table));
         for field in fields.iter().filter(|field| field.is_row_id()) {
             let changes = state.replacements.get_or_insert_default();
             let tables = catalog
                 .table_by_oid(field.table_oid)
                 .map(|table| catalog.descendants(table, &context.facts.search_path()));
             tables.iter().flatten().for_each(|table| changes.watch(&table.id.0.to_be_bytes()));
-            own.tables.push(tables.iter().flatten().map(|table| table.oid).collect());
-            (own.first_change, own.is_locking) =
+            tracking.tables.push(tables.iter().flatten().map(|table| table.oid).collect());
+            (tracking.first_change, tracking.is_locking) =
                 (changes.next, field.column == Field::LOCKED_ROW_ID);
         }
-        Ok(own)
+        Ok(tracking)
     }
 
     /// Whether FETCH skips a row, because the cursor locks it and the transaction has changed it since the cursor was opened.
@@ -70,13 +71,16 @@ matches!(id, Datum::Bytea(id) if changes.has_changed(id[VERSION_BYTES..].to_vec(
 /// Fails with 34000 if the cursor does not exist, and with 24000 if it is on no row of the table.
 pub fn address(context: &ExecContext, name: Option<&str>, table: u32) -> Result<Datum, SqlError> {
     let name = name.unwrap_or_default();
+
+    // Find the cursor among those of routines, or else among the portals of the session.
     let opened =
         context.open.routines.borrow_mut().cursors(context.facts.compartment).get(name).cloned();
     let line = match opened {
-        Some(own) => {
-            let row = usize::try_from(own.position - 1).ok().and_then(|at| own.result.rows.get(at));
-            own.result.line.tracking.set_current(row);
-            Some(Rc::clone(&own.result.line))
+        Some(cursor) => {
+            let row =
+                usize::try_from(cursor.position - 1).ok().and_then(|at| cursor.result.rows.get(at));
+            cursor.result.line.tracking.set_current(row);
+            Some(Rc::clone(&cursor.result.line))
         }
         None => context
             .facts
@@ -87,25 +91,31 @@ pub fn address(context: &ExecContext, name: Option<&str>, table: u32) -> Result<
     let failure =
         |state, problem: &str| Err(SqlError::new(state, format!("cursor \"{name}\" {problem}")));
     let Some(line) = line else { return failure(sqlstate::INVALID_CURSOR_NAME, "does not exist") };
-    let (own, invalid) = (&line.tracking, SqlState::new("24000"));
-    if own.is_held.get() {
+    let tracking = &line.tracking;
+    let invalid = SqlState::new("24000");
+    if tracking.is_held.get() {
         return failure(invalid, "is held from a previous transaction");
     }
-    let places =
-        Vec::from_iter((0..own.tables.len()).filter(|at| own.tables[*at].contains(&table)));
+
+    // The cursor must read the table exactly once, and be on a row.
+    let places = Vec::from_iter(
+        (0..tracking.tables.len()).filter(|at| tracking.tables[*at].contains(&table)),
+    );
     let [at] = places[..] else {
-        let problem = match (own.is_locking, places.is_empty()) {
+        let problem = match (tracking.is_locking, places.is_empty()) {
             (false, _) => "is not a simply updatable scan of",
             (true, true) => "does not have a FOR UPDATE/SHARE reference to",
             (true, false) => "has multiple FOR UPDATE/SHARE references to",
         };
         let catalog = context.catalog()?;
-        let table = catalog.table_by_oid(table).map_or("", |own| &own.name);
+        let table = catalog.table_by_oid(table).map_or("", |descriptor| &descriptor.name);
         return failure(invalid, &format!("{problem} table \"{table}\""));
     };
-    let Some(ids) = own.current.borrow().clone() else {
+    let Some(ids) = tracking.current.borrow().clone() else {
         return failure(invalid, "is not positioned on a row");
     };
+
+    // Follow the changes of the row since the cursor was opened.
     let key = ids[at].get::<&[u8]>()?[VERSION_BYTES..].to_vec().into();
     let key = context
         .open
@@ -113,7 +123,7 @@ pub fn address(context: &ExecContext, name: Option<&str>, table: u32) -> Result<
         .borrow_mut()
         .replacements
         .get_or_insert_default()
-        .follow(key, own.first_change)?;
+        .follow(key, tracking.first_change)?;
     key.map_or(Ok(Datum::Null), |key| {
         super::address::of_written(context, table, key, context.nesting.command.get())
     })
@@ -126,11 +136,11 @@ pub fn check_no_cursor(
     verb: &str,
 ) -> Result<(), SqlError> {
     let mut lines = context.facts.objects.cursors();
-    lines.retain(|own| own.portal.get().is_some() && !own.tracking.is_held.get());
+    lines.retain(|line| line.portal.get().is_some() && !line.tracking.is_held.get());
     lines.extend(
-        context.open.routines.borrow().all_cursors().map(|own| Rc::clone(&own.result.line)),
+        context.open.routines.borrow().all_cursors().map(|cursor| Rc::clone(&cursor.result.line)),
     );
-    if lines.iter().any(|own| own.tracking.used.contains(&table.id)) {
+    if lines.iter().any(|line| line.tracking.used.contains(&table.id)) {
         let message = format!(
             "cannot {verb} \"{}\" because it is being used by active queries in this session",
             table.name

@@ -41,12 +41,14 @@ impl ErrorReaders {
     }
 
     fn may(self, operation: Operation, catalog: &Catalog, table: &TableDescriptor) -> bool {
-        self.each(catalog, table).iter().all(|own| own.authorize(operation, table.oid).is_ok())
+        self.each(catalog, table)
+            .iter()
+            .all(|authority| authority.authorize(operation, table.oid).is_ok())
     }
 
     /// Whether no policy hides rows from them.
     fn sees_rows(self, catalog: &Catalog, table: &TableDescriptor) -> bool {
-        self.each(catalog, table).iter().all(|own| own.policies(table.oid).is_none())
+        self.each(catalog, table).iter().all(|authority| authority.policies(table.oid).is_none())
     }
 
     fn each<'a>(self, catalog: &'a Catalog, table: &TableDescriptor) -> [Authority<'a>; 2] {
@@ -81,7 +83,8 @@ impl ExecContext {
         command: Rights,
         row: &[Datum],
     ) -> Option<String> {
-        let (catalog, readers) = (self.catalog().ok()?, self.error_readers());
+        let catalog = self.catalog().ok()?;
+        let readers = self.error_readers();
         if !readers.sees_rows(&catalog, table) {
             return None;
         }

@@ -14,22 +14,23 @@ impl SettingsView {
 
     /// Converts a text for the parser. Returns `None` if strings are standard.
     pub fn conforming(&self, text: &str) -> Option<ConformingText> {
-        let mut own = self.is_off("standard_conforming_strings").then(|| conforming(text))?;
+        let mut converted = self.is_off("standard_conforming_strings").then(|| conforming(text))?;
         if self.is_off("escape_string_warning") {
-            own.warnings.clear();
+            converted.warnings.clear();
         }
-        Some(own)
+        Some(converted)
     }
 }
 
 impl ExecContext {
     /// Converts the text of DO or EXECUTE for the parser. Fails with 0A000 if the settings forbid one of its strings.
     pub fn conforming(&self, text: String) -> Result<String, SqlError> {
-        let Some(own) = self.settings().conforming(&text) else { return Ok(text) };
-        own.warnings
+        let Some(converted) = self.settings().conforming(&text) else { return Ok(text) };
+        converted
+            .warnings
             .into_iter()
-            .for_each(|it| self.notice(NoticeSeverity::Warning, it.without_position()));
-        own.refusal.map_or(Ok(own.text), |error| Err(error.without_position()))
+            .for_each(|warning| self.notice(NoticeSeverity::Warning, warning.without_position()));
+        converted.refusal.map_or(Ok(converted.text), |error| Err(error.without_position()))
     }
 
     /// Converts the result of a function if it is SQL. pg_dump restores such a text with the setting with which it has read it.

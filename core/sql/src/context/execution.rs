@@ -192,7 +192,11 @@ impl ExecContext {
         let is_small = bytes <= NOTICE_BYTES_MAX / NOTICES_MAX;
         if notices.len() < NOTICES_MAX
             && (is_small
-                || bytes + notices.iter().map(|(_, own)| own.size_bytes()).sum::<usize>()
+                || bytes
+                    + notices
+                        .iter()
+                        .map(|(_, earlier_notice)| earlier_notice.size_bytes())
+                        .sum::<usize>()
                     <= NOTICE_BYTES_MAX)
             && self.charge(bytes).is_ok()
         {
@@ -223,7 +227,8 @@ impl ExecContext {
 
     /// Changes a setting for which the current role or that of a routine was authorized.
     fn adopt_setting(&self, change: Setting) -> Result<(), SqlError> {
-        let (name, value) = (&change.name, change.value.as_deref());
+        let name = &change.name;
+        let value = change.value.as_deref();
         let changed = match is_role(name) {
             true if !self.facts.may_change_role() => {
                 let place = match self.facts.is_confined() {
@@ -407,7 +412,7 @@ impl ExecContext {
     pub fn end_local_settings(&self, is_ended: impl Fn(&str) -> bool) {
         self.setting_changes
             .borrow_mut()
-            .retain(|own| own.scope != SettingScope::Local || !is_ended(&own.name));
+            .retain(|setting| setting.scope != SettingScope::Local || !is_ended(&setting.name));
     }
 
     /// Continues with the transaction and the settings of another context. Returns the former state.
@@ -449,7 +454,8 @@ impl ExecContext {
         terminate: bool,
     ) -> Result<bool, SqlError> {
         let sessions = self.services.all_sessions().await;
-        let (catalog, mut found) = (self.catalog()?, false);
+        let catalog = self.catalog()?;
+        let mut found = false;
         let reaches = |role| self.authority(&catalog).reaches(role, Reach::Privileges);
         for client in sessions.iter().filter(|session| is_chosen(session)) {
             let other =

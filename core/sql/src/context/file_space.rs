@@ -58,7 +58,9 @@ mod tests {
         let space = FileSpace::default();
         let settings = AnalyticSettings { shared_disk_bytes: 100, ..AnalyticSettings::default() };
         let writers = |ms, all: [u64; 2]| {
-            all.map(|own| space.may_grow(own, Mono::ZERO + Duration::from_millis(ms), &settings))
+            all.map(|statement| {
+                space.may_grow(statement, Mono::ZERO + Duration::from_millis(ms), &settings)
+            })
         };
         assert_eq!(writers(0, [1, 2]), [true, true]);
         space.bytes.set(100);

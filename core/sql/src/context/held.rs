@@ -47,7 +47,8 @@ impl HeldMemory {
     #[inline]
     pub fn note_batch(&self, bytes: impl FnOnce() -> usize) {
         if self.is_nested {
-            let (mut batches, depth) = (self.batches.borrow_mut(), self.depth.get());
+            let mut batches = self.batches.borrow_mut();
+            let depth = self.depth.get();
             if batches.len() <= depth {
                 batches.resize(depth + 1, 0);
             }

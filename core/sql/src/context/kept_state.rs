@@ -25,13 +25,14 @@ pub struct KeptState {
 impl KeptState {
     /// Returns the number of its rows, if `rows` begins with the very same records.
     fn prefix_of(&self, rows: &Arc<Array>) -> Option<usize> {
-        let own = self.rows.upgrade().filter(|own| own.items.len() <= rows.items.len())?;
+        let kept_rows =
+            self.rows.upgrade().filter(|kept_rows| kept_rows.items.len() <= rows.items.len())?;
         let is_same = |pair: (&Datum, &Datum)| match pair {
             (Datum::Record(a), Datum::Record(b)) => Arc::ptr_eq(a, b),
             _ => false,
         };
-        (Arc::ptr_eq(&own, rows) || own.items.iter().zip(&rows.items).all(is_same))
-            .then_some(own.items.len())
+        (Arc::ptr_eq(&kept_rows, rows) || kept_rows.items.iter().zip(&rows.items).all(is_same))
+            .then_some(kept_rows.items.len())
     }
 
     /// Removes a state from which the aggregate can continue. Returns it with the number of its rows.
@@ -39,8 +40,8 @@ impl KeptState {
         let (Datum::Array(rows), mut all) = (rows, context.aggregates.borrow_mut()) else {
             return None;
         };
-        let mut found = all.iter().enumerate().filter(|(_, own)| own.aggregate == aggregate);
-        let (at, count) = found.find_map(|(at, own)| Some((at, own.prefix_of(rows)?)))?;
+        let mut found = all.iter().enumerate().filter(|(_, kept)| kept.aggregate == aggregate);
+        let (at, count) = found.find_map(|(at, kept)| Some((at, kept.prefix_of(rows)?)))?;
         context.release(all[at].bytes);
         Some((all.remove(at), count))
     }
@@ -62,7 +63,8 @@ impl KeptState {
         let held = (rows.size_bytes() <= KEPT_BYTES_MAX).then(|| Arc::clone(array));
         let bytes = state.size_bytes() + if held.is_some() { rows.size_bytes() } else { 0 };
         if state.size_bytes() <= KEPT_BYTES_MAX && context.charge(bytes).is_ok() {
-            let (rows, state) = (Arc::downgrade(array), state.clone());
+            let rows = Arc::downgrade(array);
+            let state = state.clone();
             all.push(Self { aggregate, rows, _held: held, state, has_state, bytes });
         }
     }

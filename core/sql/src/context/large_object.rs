@@ -37,7 +37,7 @@ impl ExecContext {
 
     /// Whether `lo_compat_privileges` disables the checks of the functions.
     pub fn trusts_with_large_objects(&self) -> bool {
-        self.settings().show("lo_compat_privileges").is_ok_and(|own| own == "on")
+        self.settings().show("lo_compat_privileges").is_ok_and(|value| value == "on")
     }
 }
 
@@ -57,17 +57,18 @@ pub(super) async fn authorize(
     command: CommandNumber,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (object, catalog) = (find(id, command, context).await?, context.catalog()?);
+    let object = find(id, command, context).await?;
+    let catalog = context.catalog()?;
     if context.authority(&catalog).is_superuser() || context.trusts_with_large_objects() {
         return Ok(());
     }
     let roles = context.authority(&catalog).roles(Reach::Privileges);
-    let permits = |own: LargeObject| {
-        let is_owner = roles.contains(&own.owner);
+    let permits = |object: LargeObject| {
+        let is_owner = roles.contains(&object.owner);
         let applies = |item: &&AclItem| {
             roles.contains(&item.grantee) || is_owner && item.grantee == privilege::OWNER
         };
-        own.list.map_or(is_owner, |list| {
+        object.list.map_or(is_owner, |list| {
             list.iter().filter(applies).fold(rights, |rest, item| rest & !item.rights) == 0
         })
     };
@@ -101,7 +102,8 @@ pub(super) async fn read(
         ));
     }
     context.tick((count / PAGE_BYTES) as usize).await;
-    let (mut bytes, mut pages) = (vec![0; count as usize], id.pages(start, start + count));
+    let mut bytes = vec![0; count as usize];
+    let mut pages = id.pages(start, start + count);
     while let Some(batch) = pages.next(&context.open.txn, command).await? {
         context.tick(PAGE_ROWS * batch.len()).await;
         for page in batch {
@@ -117,7 +119,8 @@ pub(super) async fn read(
 
 /// Locks the row of an object, and returns its newest version. The transaction then reads the newest pages.
 async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>, SqlError> {
-    let (open, keys) = (&context.open, [(id.key(), id.hash())]);
+    let open = &context.open;
+    let keys = [(id.key(), id.hash())];
     let mode = LockMode::Exclusive;
     let wait = context.facts.wait;
     if open.isolation != Isolation::ReadCommitted {
@@ -129,7 +132,9 @@ async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>,
             .flatten());
     }
     let found = open.txn.get_routed(OBJECTS, &keys, mode, wait).await?.pop().flatten();
-    let is_newer = |own: &Found| !own.is_own() && Some(open.txn.read_timestamp()) < own.version;
+    let is_newer = |stored_row: &Found| {
+        !stored_row.is_own() && Some(open.txn.read_timestamp()) < stored_row.version
+    };
     if found.as_ref().is_none_or(is_newer) {
         open.begin_statement(&context.services).await?;
         open.catalog().await?;
@@ -139,7 +144,11 @@ async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>,
 
 /// Creates an empty object for the current role. The OID 0 requests an unused one. Fails with 23505 if another one is used.
 pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjectId, SqlError> {
-    let (txn, services, owner) = (&context.open.txn, &context.services, context.facts.user.oid);
+    let txn = &context.open.txn;
+    let services = &context.services;
+    let owner = context.facts.user.oid;
+
+    // Lock the owner, so that it cannot be dropped before the commit. Then check that it still exists.
     if FIRST_USER_OID <= owner {
         txn.lock_object(owner, LockMode::KeyShared, context.facts.wait).await?;
         let is_new = !txn.own_writes(&Span::point(context.facts.user.key())).is_empty();
@@ -159,6 +168,8 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
             ));
         }
     }
+
+    // Draw OIDs until one is unused. A requested OID has only one attempt.
     for draw in 0..DRAWS_MAX {
         context.begin_wait().await;
         let random = services.random() as u32;
@@ -205,9 +216,10 @@ impl<'a> LockedLargeObject<'a> {
         is_trusted: bool,
         context: &'a ExecContext,
     ) -> Result<Self, SqlError> {
-        let (id, catalog) = (context.large_object(oid), context.catalog()?);
-        let check = |own: &LargeObject| match is_trusted
-            || context.authority(&catalog).reaches(own.owner, Reach::Privileges)
+        let id = context.large_object(oid);
+        let catalog = context.catalog()?;
+        let check = |object: &LargeObject| match is_trusted
+            || context.authority(&catalog).reaches(object.owner, Reach::Privileges)
         {
             true => Ok(()),
             false => Err(context.denied(format!("must be owner of large object {oid}"))),
@@ -246,7 +258,8 @@ impl<'a> LockedLargeObject<'a> {
         while !bytes.is_empty() {
             let offset = position % PAGE_BYTES;
             let (part, rest) = bytes.split_at(bytes.len().min((PAGE_BYTES - offset) as usize));
-            let (first, mut page) = (position - offset, Vec::new());
+            let first = position - offset;
+            let mut page = Vec::new();
             if part.len() < PAGE_BYTES as usize && first < self.object.size {
                 page =
                     Box::pin(read(self.id, first, PAGE_BYTES, CommandNumber::NEWEST, self.context))
@@ -263,7 +276,8 @@ impl<'a> LockedLargeObject<'a> {
 
     /// Sets the size, and removes the bytes beyond it. The caller must store the row.
     pub(super) async fn resize(&mut self, size: u64) -> Result<(), SqlError> {
-        let (mut pages, last) = (self.id.pages(size, self.object.size), self.id.page_key(size));
+        let mut pages = self.id.pages(size, self.object.size);
+        let last = self.id.page_key(size);
         while let Some(batch) = pages.next(&self.context.open.txn, CommandNumber::NEWEST).await? {
             for Found { key, row, .. } in batch {
                 let kept =
@@ -279,8 +293,9 @@ impl<'a> LockedLargeObject<'a> {
 
     /// Sets the comment, or removes it if the text is empty. The caller must store the row.
     pub async fn set_comment(&mut self, text: String) -> Result<(), SqlError> {
-        let (open, wait, table) =
-            (&self.context.open, self.context.facts.wait, CommentDescriptor::TABLE);
+        let open = &self.context.open;
+        let wait = self.context.facts.wait;
+        let table = CommentDescriptor::TABLE;
         open.change_catalog()?;
         self.object.has_comment = !text.is_empty();
         // A client can choose the OID of any other object. So the comment belongs to a part of the database.

@@ -62,7 +62,13 @@ pub async fn perform(name: &str, args: &[Datum], context: &ExecContext) -> Outco
                 .await?
                 .remove()
                 .await?;
-            context.open.routines.borrow_mut().large_objects().retain(|_, (own, _)| own.oid != oid);
+            // Close the descriptors of the removed object.
+            context
+                .open
+                .routines
+                .borrow_mut()
+                .large_objects()
+                .retain(|_, (object, _)| object.oid != oid);
             Ok(Datum::Int4(1))
         }
         "lo_open" => open(args[0].get()?, args[1].get()?, context).await,
@@ -83,7 +89,7 @@ fn invalid(message: String) -> SqlError {
 
 /// Returns a position. Fails with 22023 if no object can have it.
 fn checked(position: i64, action: &str) -> Result<u64, SqlError> {
-    let valid = u64::try_from(position).ok().filter(|own| *own <= OBJECT_BYTES_MAX);
+    let valid = u64::try_from(position).ok().filter(|offset| *offset <= OBJECT_BYTES_MAX);
     valid.ok_or_else(|| invalid(format!("invalid large object {action} target: {position}")))
 }
 
@@ -92,11 +98,14 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
     if mode & (MODE_READ | MODE_WRITE) == 0 {
         return Err(invalid(format!("invalid flags for opening a large object: {mode}")));
     }
+
+    // Every descriptor can read, so each mode needs the privilege SELECT.
     let writes = mode & MODE_WRITE != 0;
     let rights = privilege::SELECT | if writes { privilege::UPDATE } else { 0 };
     authorize(context.large_object(oid), rights, CommandNumber::NEWEST, context).await?;
     let mut state = context.open.routines.borrow_mut();
-    let (serial, all) = (state.next_serial(), state.large_objects());
+    let serial = state.next_serial();
+    let all = state.large_objects();
     if DESCRIPTORS_MAX <= all.len() {
         return Err(SqlError::new(
             sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
@@ -105,6 +114,8 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
     }
     let number = (0..).zip(all.keys()).take_while(|(at, used)| at == *used).count() as i32;
     let txn = Rc::clone(&context.open.txn);
+
+    // A descriptor that only reads does not find later writes of the transaction.
     let command = if writes { CommandNumber::NEWEST } else { txn.begin_command() };
     all.insert(
         number,
@@ -124,9 +135,12 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
 
 /// Returns the result of a function whose first argument is a descriptor.
 async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> Outcome {
-    let (number, state) = (args[0].get::<i64>()? as i32, &context.open.routines);
+    let number = args[0].get::<i64>()? as i32;
+    let state = &context.open.routines;
+
+    // A descriptor is valid only in the compartment that has opened it.
     let found = state.borrow_mut().large_objects().get(&number).cloned();
-    let Some((own, mut position)) =
+    let Some((descriptor, mut position)) =
         found.filter(|(object, _)| object.compartment == context.facts.compartment)
     else {
         return Err(SqlError::new(
@@ -134,9 +148,11 @@ async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> O
             format!("invalid large-object descriptor: {number}"),
         ));
     };
-    let id = context.large_object(own.oid);
+    let id = context.large_object(descriptor.oid);
+
+    // The functions that write need a writable descriptor, and lock the object.
     let lock = async || {
-        if own.command != CommandNumber::NEWEST {
+        if descriptor.command != CommandNumber::NEWEST {
             let message = format!("large object descriptor {number} was not opened for writing");
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
@@ -150,7 +166,7 @@ async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> O
         }
         "loread" => {
             let count = args[1].get::<i64>()?.max(0).cast_unsigned();
-            let bytes = read(id, position, count, own.command, context).await?;
+            let bytes = read(id, position, count, descriptor.command, context).await?;
             position += bytes.len() as u64;
             Datum::Bytea(bytes.into())
         }
@@ -166,10 +182,11 @@ async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> O
             locked.store().await.map(|()| Datum::Int4(0))?
         }
         "lo_lseek" | "lo_lseek64" => {
+            // The offset counts from the start, the present position or the end.
             let base = match args[2].get::<i64>()? {
                 0 => 0,
                 1 => position,
-                2 => find(id, own.command, context).await?.size,
+                2 => find(id, descriptor.command, context).await?.size,
                 other => return Err(invalid(format!("invalid whence setting: {other}"))),
             };
             position = checked(base.cast_signed().wrapping_add(args[1].get()?), "seek")?;
@@ -177,7 +194,9 @@ async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> O
         }
         _ => shown(position, name, number)?, // `lo_tell` and `lo_tell64`
     };
-    state.borrow_mut().large_objects().insert(number, (own, position));
+
+    // Store the new position.
+    state.borrow_mut().large_objects().insert(number, (descriptor, position));
     Ok(result)
 }
 

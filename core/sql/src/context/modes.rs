@@ -34,7 +34,8 @@ impl Modes {
         has_begun: bool,
         is_nested: bool,
     ) -> Result<Self, SqlError> {
-        let (old, new) = (self, self.with(requested));
+        let old = self;
+        let new = self.with(requested);
         let becomes_writable = old.read_only && !new.read_only;
         let message = if new.level != old.level && has_begun {
             "SET TRANSACTION ISOLATION LEVEL must be called before any query"

@@ -67,7 +67,8 @@ impl PendingNotifications {
         if PAYLOAD_BYTES_MAX < payload.len() {
             return invalid("payload string too long");
         }
-        let (channel, payload) = (channel.to_owned(), payload.to_owned());
+        let channel = channel.to_owned();
+        let payload = payload.to_owned();
         let notification = Rc::new(Notification { channel, payload });
         if self.known.contains(&notification) {
             return Ok(());

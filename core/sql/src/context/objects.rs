@@ -114,14 +114,14 @@ impl SessionObjects {
 
     pub fn cursors(&self) -> Vec<Rc<CursorLine>> {
         let mut all = lines(&self.cursors);
-        all.retain(|own| !own.is_closed.get());
+        all.retain(|line| !line.is_closed.get());
         all
     }
 
     /// Returns the cursor of the session with a name.
     pub fn portal(&self, name: &str) -> Option<(Rc<dyn PortalCursor>, Rc<CursorLine>)> {
-        let mut named = self.cursors().into_iter().filter(|own| own.name == name);
-        named.find_map(|own| Some((own.portal.get()?.upgrade()?, own)))
+        let mut named = self.cursors().into_iter().filter(|line| line.name == name);
+        named.find_map(|line| Some((line.portal.get()?.upgrade()?, line)))
     }
 }
 

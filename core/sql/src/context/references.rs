@@ -130,9 +130,9 @@ impl PendingReferences {
             let key = table.foreign_keys.iter().find(|key| (table.oid, key.oid) == *id);
             key.is_none_or(|key| is_written(key.table))
         };
-        let (own, others) =
+        let (postponed, others) =
             std::mem::take(&mut self.added).into_iter().partition(|(id, _)| is_own(id));
-        self.added = own;
+        self.added = postponed;
         others
     }
 }

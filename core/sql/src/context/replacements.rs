@@ -50,7 +50,7 @@ impl Replacements {
 
     /// Removes the changes from a number on.
     pub fn roll_back(&mut self, first: u64) {
-        while let Some(place) = self.log.pop_if(|own| first <= own.1) {
+        while let Some(place) = self.log.pop_if(|place| first <= place.1) {
             self.changes.remove(&place);
         }
     }
@@ -72,7 +72,7 @@ impl Replacements {
             .changes
             .range((key.clone(), 0)..(key.clone(), u64::MAX))
             .inspect(|_| work::charge(work::COMPARISON));
-        Ok(all.rfind(|(_, own)| own.0 < command).map(|(place, _)| place.1))
+        Ok(all.rfind(|(_, change)| change.0 < command).map(|(place, _)| place.1))
     }
 
     /// Whether a change of a key is recorded from the number `first` on.

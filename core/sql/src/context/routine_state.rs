@@ -53,7 +53,9 @@ impl RoutineCursor {
         direction: FetchDirection,
         changes: Option<&Replacements>,
     ) -> Result<Vec<usize>, SqlError> {
-        let (from, end) = (self.position, self.result.rows.len() as i64 + 1);
+        // Compute the target. Position 0 is before the first row, and `end` is after the last one.
+        let from = self.position;
+        let end = self.result.rows.len() as i64 + 1;
         let to = match direction {
             FetchDirection::Forward(count) | FetchDirection::Relative(count) => {
                 from.saturating_add(count)
@@ -72,8 +74,11 @@ impl RoutineCursor {
             .hint("Declare it with SCROLL option to enable backward scan."));
         }
         let CursorRows { rows, line, .. } = &*self.result;
+
+        // A locking cursor skips the rows that the transaction has changed since it was opened.
         if line.tracking.is_locking && from < to {
-            let (count, rest) = ((to - from) as usize, from as usize..rows.len());
+            let count = (to - from) as usize;
+            let rest = from as usize..rows.len();
             let mut found = Vec::from_iter(
                 rest.filter(|at| !line.tracking.skips(&rows[*at], changes)).take(count),
             );
@@ -86,12 +91,15 @@ impl RoutineCursor {
             return Ok(found);
         }
         self.position = to;
+
+        // Return the rows that the cursor has passed, in the direction of its move.
         let (low, high) = match direction {
             FetchDirection::Forward(1..) => (from + 1, to),
             FetchDirection::Forward(..=-1) => (to, from - 1),
             _ => (to, to), // one row
         };
-        let (start, end) = (low.max(1) as usize - 1, high.clamp(0, end - 1) as usize);
+        let start = low.max(1) as usize - 1;
+        let end = high.clamp(0, end - 1) as usize;
         work::charge_bytes(size_of::<usize>() * end.saturating_sub(start));
         Ok((start..end).map(|at| if to < from { start + end - 1 - at } else { at }).collect())
     }
@@ -191,15 +199,15 @@ impl RoutineState {
         name: &str,
         direction: FetchDirection,
     ) -> Result<Option<(RoutineCursor, Vec<usize>)>, SqlError> {
-        let Some(own) = self
+        let Some(cursor) = self
             .cursors
             .as_mut()
             .and_then(|all| Rc::make_mut(all).get_mut(&compartment)?.get_mut(name))
         else {
             return Ok(None);
         };
-        let places = own.advance(direction, self.replacements.as_deref())?;
-        Ok(Some((own.clone(), places)))
+        let places = cursor.advance(direction, self.replacements.as_deref())?;
+        Ok(Some((cursor.clone(), places)))
     }
 
     pub fn large_objects(&mut self) -> &mut LargeObjects {
@@ -230,7 +238,7 @@ impl RoutineState {
         RoutineSavepoint {
             opened: self.opened,
             events: self.events.len(),
-            replacements: self.replacements.as_ref().map_or(0, |own| own.next),
+            replacements: self.replacements.as_ref().map_or(0, |replacements| replacements.next),
             fired: self.fired.len(),
         }
     }
@@ -241,9 +249,11 @@ impl RoutineState {
             self.events[at].has_fired = false;
         }
         self.events.truncate(mark.events);
-        self.replacements.iter_mut().for_each(|own| own.roll_back(mark.replacements));
+        self.replacements
+            .iter_mut()
+            .for_each(|replacements| replacements.roll_back(mark.replacements));
         if mark.opened < self.opened {
-            self.large_objects().retain(|_, (own, _)| own.serial <= mark.opened);
+            self.large_objects().retain(|_, (object, _)| object.serial <= mark.opened);
             for cursors in self.cursors.iter_mut().flat_map(|all| Rc::make_mut(all).values_mut()) {
                 cursors.retain(|_, cursor| cursor.result.serial <= mark.opened);
             }

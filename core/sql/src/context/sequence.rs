@@ -36,6 +36,8 @@ pub async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) 
         let message = format!("{what} is not yet defined in this session");
         SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
     };
+
+    // Resolve and authorize the sequence of the first argument. `lastval` has no argument.
     let named = || {
         let sequence = sequence_of(context, args)?;
         authorize(context, call, &sequence)?;
@@ -58,7 +60,8 @@ pub async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) 
             value.ok_or_else(|| not_yet(&format!("currval of sequence \"{}\"", sequence.name)))
         }
         SequenceCall::Lastval => {
-            let (catalog, last) = (context.catalog()?, memory.last.get());
+            let catalog = context.catalog()?;
+            let last = memory.last.get();
             let last = last.and_then(|(oid, value)| Some((catalog.sequence_by_oid(oid)?, value)));
             let (sequence, value) = last.ok_or_else(|| not_yet("lastval"))?;
             authorize(context, call, sequence).map(|()| Datum::Int8(value))
@@ -67,7 +70,8 @@ pub async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) 
 }
 
 async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) -> Outcome {
-    let (open, services) = (&context.open, &context.services);
+    let open = &context.open;
+    let services = &context.services;
     open.check_writable_in(&sequence.schema, "nextval()")?;
     let numbers = &services.common.numbers;
     let drawn = open.draw_restarted(sequence.oid).transpose()?;
@@ -90,7 +94,9 @@ async fn set_value(
     sequence: &Rc<SequenceDescriptor>,
     args: &[Datum],
 ) -> Outcome {
-    let (open, services, memory) = (&context.open, &context.services, &context.facts.sequences);
+    let open = &context.open;
+    let services = &context.services;
+    let memory = &context.facts.sequences;
     open.check_writable_in(&sequence.schema, "setval()")?;
     let value = args.get(1).and_then(Datum::as_i64).unwrap_or(0);
     let called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
@@ -101,6 +107,8 @@ async fn set_value(
         );
         return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
     }
+
+    // Store the value in the transaction if it has restarted or altered the sequence. Otherwise store it at once.
     if !open.set_restarted(sequence.oid, value, called) {
         context.begin_unrepeatable_wait().await;
         if open.restart_if_altered(services, sequence, context.facts.wait).await? {
@@ -115,6 +123,8 @@ async fn set_value(
                 .await?;
         }
     }
+
+    // Update the results of `currval` and `lastval`.
     if called {
         memory.values.borrow_mut().insert(sequence.oid, value);
         if memory.last.get().is_some_and(|(oid, _)| oid == sequence.oid) {
@@ -130,7 +140,8 @@ async fn state(
     sequence: &Rc<SequenceDescriptor>,
 ) -> Outcome {
     context.begin_unrepeatable_wait().await;
-    let (services, txn) = (&context.services, &context.open.txn);
+    let services = &context.services;
+    let txn = &context.open.txn;
     let (last, is_called) = services.common.numbers.state(&services.source, txn, sequence).await?;
     if call == SequenceCall::LastUsed {
         return Ok(if is_called { Datum::Int8(last) } else { Datum::Null });
@@ -162,6 +173,8 @@ fn authorize(
     sequence: &SequenceDescriptor,
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
+
+    // The table of an identity column is writable by the role, or by the plan of the running statement.
     let is_written = |(table, column): (u32, u16)| {
         let writes = |needed: &Requirement| {
             needed.object == table && needed.operation == Operation::Whole(privilege::INSERT)
@@ -194,6 +207,8 @@ fn authorize(
             .as_ref()
             .is_some_and(|needs| needs.requirements.iter().any(reads))
     };
+
+    // Otherwise the role needs one of the privileges for the function.
     let rights = match call {
         SequenceCall::State if is_read() => return Ok(()),
         SequenceCall::State => privilege::SELECT,

@@ -29,8 +29,11 @@ pub type KeyOverrides = BTreeMap<String, String>;
 
 /// Returns the overrides that a catalog contains.
 pub fn key_overrides(catalog: &Catalog) -> KeyOverrides {
-    let keys = catalog.settings.values().filter(|own| own.is_of_system() && own.name.contains('.'));
-    keys.map(|own| (own.name.clone(), own.value.clone())).collect()
+    let keys = catalog
+        .settings
+        .values()
+        .filter(|setting| setting.is_of_system() && setting.name.contains('.'));
+    keys.map(|setting| (setting.name.clone(), setting.value.clone())).collect()
 }
 
 /// A key of the configuration file.

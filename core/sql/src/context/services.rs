@@ -164,7 +164,9 @@ impl Services {
         let has_changed = new != self.overrides.borrow().1;
         self.use_overrides(version, new.clone());
         if has_changed {
-            self.source.cells.broadcast(move |own: Rc<Self>| own.use_overrides(version, new));
+            self.source
+                .cells
+                .broadcast(move |services: Rc<Self>| services.use_overrides(version, new));
         }
     }
 
@@ -175,8 +177,8 @@ impl Services {
             let held = self
                 .catalog
                 .newest()
-                .inspect(|own| self.adopt_overrides(own))
-                .map_or(0, |own| own.version());
+                .inspect(|catalog| self.adopt_overrides(catalog))
+                .map_or(0, |catalog| catalog.version());
             let is_behind = {
                 let mut newest = self.common.catalog_version.lock();
                 *newest = held.max(*newest);

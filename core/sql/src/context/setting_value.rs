@@ -68,6 +68,7 @@ pub(super) fn canonical(row: &Row, current: &str, value: &str) -> Result<String,
             Err(invalid_value(&row.name.to_ascii_lowercase(), value).hint(hint))
         }
         Kind::Number { unit, range: (min, max), whole } => {
+            // Convert the number to the unit of the parameter, round it, and check its range.
             let number = parse_number(row.name, value, *unit)?;
             let number = if *whole { number.round_ties_even() } else { number };
             let bound = |text: &str| text.parse::<f64>().unwrap_or_default();
@@ -113,10 +114,14 @@ fn canonical_encoding(value: &str) -> Result<String, SqlError> {
 
 /// Changes the parts of `DateStyle` that the value names.
 fn canonical_date_style(current: &str, value: &str) -> Result<String, SqlError> {
-    let (mut format, mut order): (Option<&str>, Option<&str>) = (None, None);
+    let mut format: Option<&str> = None;
+    let mut order: Option<&str> = None;
     let mut implied = None;
-    let (mut conflicts, mut is_default) = (false, false);
+    let mut conflicts = false;
+    let mut is_default = false;
     let words = if value.trim().is_empty() { None } else { Some(value.split(',')) };
+
+    // Each word sets the format or the order of the fields. Two different values for one of them conflict.
     for word in words.into_iter().flatten() {
         let word = word.trim();
         let upper = word.to_ascii_uppercase();
@@ -149,6 +154,8 @@ fn canonical_date_style(current: &str, value: &str) -> Result<String, SqlError> 
         let detail = "Conflicting \"datestyle\" specifications.";
         return Err(invalid_value("DateStyle", value).detail(detail));
     }
+
+    // A part that the value does not name stays as it is. German implies DMY unless an order is given.
     let current = if is_default { "ISO, MDY" } else { current };
     let (old_format, old_order) = current.split_once(", ").unwrap_or(("ISO", "MDY"));
     let order = order.or(implied).unwrap_or(old_order);

@@ -80,8 +80,8 @@ impl Values {
     fn style(&self) -> TextStyle {
         let names = ["DateStyle", "IntervalStyle", "bytea_output", "extra_float_digits"];
         let [date, interval, bytea, digits] = names.map(|name| self.of(name));
-        let (xml_document, xml_hex) =
-            (self.of("xmloption") == "document", self.of("xmlbinary") == "hex");
+        let xml_document = self.of("xmloption") == "document";
+        let xml_hex = self.of("xmlbinary") == "hex";
         let encoding = Encoding::named(self.of("client_encoding")).filter(|_| !self.is_of_call);
         let encoding = encoding.unwrap_or_default();
         TextStyle { xml_document, xml_hex, encoding, ..style_of(date, interval, bytea, digits) }
@@ -390,7 +390,8 @@ impl Settings {
 
     /// Makes a custom parameter exist for the rest of the session. Returns its name in lower case.
     fn declare(&self, name: &str) -> Result<String, SqlError> {
-        let (name, mut all) = (name.to_ascii_lowercase(), self.now.declared.borrow_mut());
+        let name = name.to_ascii_lowercase();
+        let mut all = self.now.declared.borrow_mut();
         if CUSTOM_MAX <= all.len() && !all.contains(&name) {
             let message = "too many custom parameters";
             return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));

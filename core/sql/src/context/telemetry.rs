@@ -112,7 +112,8 @@ pub struct NodeCounters {
 impl NodeCounters {
     /// Returns the counters of a statement.
     pub fn of_statement(&self, owner: (u32, u32), sql: &str, now: Mono) -> Arc<StatementCounters> {
-        let (query, mut all) = (fingerprint(sql), self.statements.lock());
+        let query = fingerprint(sql);
+        let mut all = self.statements.lock();
         let key = (query_id(&query), owner);
         if STATEMENTS_MAX <= all.len() && !all.contains_key(&key) {
             let mut ages = Vec::from_iter(
@@ -149,12 +150,19 @@ impl Telemetry {
             let seconds = before.as_secs_f64() + share;
             observe(if statement.is_some() { Timed::Statement } else { Timed::Commit }, seconds);
             let Some(statement) = statement else { continue };
-            let (own, ms) = (&mut *statement.executions.lock(), 1_000.0 * seconds);
-            (own.min, own.max) =
-                (if own.calls == 0 { ms } else { own.min.min(ms) }, own.max.max(ms));
-            (own.calls, own.rows, own.total, own.squares) =
-                (own.calls + 1, own.rows + rows, own.total + ms, own.squares + ms * ms);
-            own.used = now;
+            let executions = &mut *statement.executions.lock();
+            let ms = 1_000.0 * seconds;
+            (executions.min, executions.max) = (
+                if executions.calls == 0 { ms } else { executions.min.min(ms) },
+                executions.max.max(ms),
+            );
+            (executions.calls, executions.rows, executions.total, executions.squares) = (
+                executions.calls + 1,
+                executions.rows + rows,
+                executions.total + ms,
+                executions.squares + ms * ms,
+            );
+            executions.used = now;
         }
     }
 }

@@ -83,10 +83,11 @@ impl TemporaryObjects {
         {
             return Rc::clone(extended);
         }
-        let own = self.schema();
+        let temporary_schema = self.schema();
         let is_named = path.iter().any(|schema| schema == PG_TEMP);
-        let first = (!is_named).then(|| own.clone());
-        let named = path.iter().map(|schema| if schema == PG_TEMP { &own } else { schema });
+        let first = (!is_named).then(|| temporary_schema.clone());
+        let named =
+            path.iter().map(|schema| if schema == PG_TEMP { &temporary_schema } else { schema });
         let last = is_named.then(|| NO_TEMPORARY.to_owned());
         let extended: Rc<[String]> = first.into_iter().chain(named.cloned()).chain(last).collect();
         *cached = Some((Rc::clone(path), Rc::clone(&extended)));

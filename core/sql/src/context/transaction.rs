@@ -117,6 +117,8 @@ impl OpenTransaction {
             // The session's next transaction is stale if the majority is lost.
             source.keep_stale_versions();
         }
+
+        // A session that allows stale reads uses them for a read-only transaction, or when no majority is reachable.
         let is_stale = modes.allows_stale && (modes.read_only || source.lacks_majority());
         let stale =
             is_stale.then(|| source.begin_stale(services.server.borrow().staleness_max)).flatten();
@@ -209,13 +211,13 @@ impl OpenTransaction {
             return Ok(Rc::clone(catalog));
         }
         assert!(self.catalog_is_own.get(), "a statement without a catalog");
-        let own = Rc::new(
+        let own_catalog = Rc::new(
             load_catalog(&self.txn, self.txn.catalog_version(), self.outdated.take().as_deref())
                 .await?,
         );
-        let own = self.with_authority(own).await?;
-        *self.catalog.borrow_mut() = Some(Rc::clone(&own));
-        Ok(own)
+        let own_catalog = self.with_authority(own_catalog).await?;
+        *self.catalog.borrow_mut() = Some(Rc::clone(&own_catalog));
+        Ok(own_catalog)
     }
 
     /// Updates the catalog after the transaction has moved to a new timestamp.
@@ -364,18 +366,19 @@ impl OpenTransaction {
     pub(super) async fn restart_if_altered(
         &self,
         services: &Services,
-        own: &SequenceDescriptor,
+        sequence: &SequenceDescriptor,
         wait: LockWait,
     ) -> Result<bool, SqlError> {
         if !self.catalog_is_own.get() {
             return Ok(false);
         }
         let committed = services.catalog.refresh(&services.source).await?;
-        let is_altered = |old: &Rc<SequenceDescriptor>| old.sets <= own.sets && **old != *own;
-        if !committed.sequence_by_oid(own.oid).is_some_and(is_altered) {
+        let is_altered =
+            |old: &Rc<SequenceDescriptor>| old.sets <= sequence.sets && **old != *sequence;
+        if !committed.sequence_by_oid(sequence.oid).is_some_and(is_altered) {
             return Ok(false);
         }
-        let locked = rows::lock::<SequenceDescriptor>(&self.txn, own.key(), wait).await?;
+        let locked = rows::lock::<SequenceDescriptor>(&self.txn, sequence.key(), wait).await?;
         let Some(locked) = locked else { return Ok(false) };
         // A new name or owner alone leaves the values that nodes have reserved valid.
         let sets = locked.value.sets.wrapping_add(1);
@@ -456,6 +459,8 @@ impl OpenTransaction {
             Box::pin(self.abort(services)).await;
             return Err(write_without_majority("COMMIT"));
         }
+
+        // Check the privileges for changes of the catalog again, because the role may have lost them meanwhile.
         let mut ends_leases = false;
         if self.changed_catalog.get() {
             match Box::pin(self.confirm_authority(services)).await {
@@ -468,10 +473,14 @@ impl OpenTransaction {
                 }
             }
         }
+
+        // Commit. A transaction that has not begun has nothing to write.
         let result = match self.has_begun() {
             true => self.write_and_commit().await,
             false => self.txn.rollback().await,
         };
+
+        // Update the statistics after a commit, or clean up after a failure.
         self.forget_numbers(services);
         if result.is_ok() {
             for (table, counts) in self.changed_rows.borrow().iter() {
@@ -483,6 +492,8 @@ impl OpenTransaction {
         if !matches!(result, Ok(()) | Err(TxnError::Unknown)) {
             self.publish_fenced(services).await;
         }
+
+        // Wait until no node uses the older catalog, so that a revoked privilege is gone when COMMIT returns.
         if ends_leases && result.is_ok() {
             Box::pin(services.source.await_catalog_leases()).await;
         }
@@ -532,7 +543,8 @@ impl OpenTransaction {
     /// As [`Self::roll_back`], after a commit that has failed.
     async fn publish_fenced(&self, services: &Services) {
         for (locked, version) in self.fenced.take().into_values() {
-            let (cache, source) = (&services.catalog, &services.source);
+            let cache = &services.catalog;
+            let source = &services.source;
             // Ignore a failure. The leaders of the shards publish the descriptors then.
             let _ = publish::publish(cache, source, locked.value.id, version).await;
         }

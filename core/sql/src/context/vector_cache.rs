@@ -48,9 +48,9 @@ impl CachedGraph {
         }
         let weak = Arc::downgrade(self);
         clock.spawn_detached(async move {
-            while let Some(own) = weak.upgrade() {
-                if !own.graph.link_next().await {
-                    own.is_linking.replace(false);
+            while let Some(cached) = weak.upgrade() {
+                if !cached.graph.link_next().await {
+                    cached.is_linking.replace(false);
                     return;
                 }
             }
@@ -74,17 +74,19 @@ impl VectorCache {
         bytes_max: usize,
         clock: &StepHandle,
     ) -> Option<Arc<CachedGraph>> {
-        let (name, now) = ((table.id, index.oid, index.id), clock.now().mono);
-        let (mut graphs, mut refused) = (self.graphs.lock(), self.refused.lock());
+        let name = (table.id, index.oid, index.id);
+        let now = clock.now().mono;
+        let mut graphs = self.graphs.lock();
+        let mut refused = self.refused.lock();
         refused.retain(|_, (at, bytes)| {
             now.since(*at) < knob::vector_idle_after() && bytes_max <= *bytes
         });
-        if let Some(own) = graphs.get(&name)
-            && own.graph.size.get().points
-                <= 2 * own.graph.size.get().rows + knob::vector_spare_points()
+        if let Some(cached) = graphs.get(&name)
+            && cached.graph.size.get().points
+                <= 2 * cached.graph.size.get().rows + knob::vector_spare_points()
         {
-            own.used.replace(now);
-            return Some(Arc::clone(own));
+            cached.used.replace(now);
+            return Some(Arc::clone(cached));
         }
         let class = index.options.vector_class().filter(|_| !refused.contains_key(&name))?;
         let [m, ef_construction, _] = index.options.vector_parameters();
@@ -103,11 +105,13 @@ impl VectorCache {
     /// Removes graphs until the cache fits: idle ones, and then the one that has grown. Returns whether that one remains.
     pub fn fits(&self, grown: &Arc<CachedGraph>, bytes_max: usize, now: Mono) -> bool {
         let mut graphs = self.graphs.lock();
-        while graphs.get(&grown.name).is_some_and(|own| Arc::ptr_eq(own, grown)) {
-            if graphs.values().map(|own| own.graph.size.get().bytes).sum::<usize>() <= bytes_max {
+        while graphs.get(&grown.name).is_some_and(|cached| Arc::ptr_eq(cached, grown)) {
+            if graphs.values().map(|cached| cached.graph.size.get().bytes).sum::<usize>()
+                <= bytes_max
+            {
                 return true;
             }
-            let oldest = graphs.values().map(|own| (own.used.get(), own.name)).min();
+            let oldest = graphs.values().map(|cached| (cached.used.get(), cached.name)).min();
             let idle = oldest.filter(|(used, _)| knob::vector_idle_after() <= now.since(*used));
             graphs.remove(&idle.map_or(grown.name, |(_, name)| name));
             self.refused.lock().extend(idle.is_none().then_some((grown.name, (now, bytes_max))));
@@ -123,7 +127,7 @@ impl VectorCache {
     ) -> (Option<GraphSize>, bool) {
         let name = (table.id, index.oid, index.id);
         (
-            self.graphs.lock().get(&name).map(|own| own.graph.size.get()),
+            self.graphs.lock().get(&name).map(|cached| cached.graph.size.get()),
             self.refused.lock().contains_key(&name),
         )
     }
@@ -131,8 +135,9 @@ impl VectorCache {
     /// Removes the graphs of the indexes that a catalog does not have.
     pub fn remove_dropped(&self, catalog: &Catalog) {
         self.graphs.lock().retain(|&(table, oid, id), _| {
-            let mut indexes = catalog.table_of_rows(table).into_iter().flat_map(|own| &own.indexes);
-            indexes.any(|own| (own.oid, own.id) == (oid, id))
+            let mut indexes =
+                catalog.table_of_rows(table).into_iter().flat_map(|descriptor| &descriptor.indexes);
+            indexes.any(|index| (index.oid, index.id) == (oid, id))
         });
     }
 

@@ -97,8 +97,9 @@ impl VectorGraph {
 
     /// Replaces the point of a row, or removes the row.
     pub fn set(&self, key: &Key, point: Option<VectorPoint>) {
-        let (mut rows, mut all, mut size) =
-            (self.rows.lock(), self.vertices_mut(), self.size.lock());
+        let mut rows = self.rows.lock();
+        let mut all = self.vertices_mut();
+        let mut size = self.size.lock();
         work::charge(work::WRITE);
         if let Some(old) = rows.by_key.get(key).copied() {
             if Some(&all[old as usize].point) == point.as_ref() {
@@ -110,9 +111,12 @@ impl VectorGraph {
             size.bytes -= ROW_BYTES + key.0.len();
         }
         if let Some(point) = point {
-            let (checksum, new) = (point.checksum(), all.len() as u32);
-            let equal =
-                rows.by_checksum.get(&checksum).filter(|own| all[**own as usize].point == point);
+            let checksum = point.checksum();
+            let new = all.len() as u32;
+            let equal = rows
+                .by_checksum
+                .get(&checksum)
+                .filter(|vertex_number| all[**vertex_number as usize].point == point);
             let number = equal.copied().unwrap_or(new);
             if number == new {
                 size.bytes += VERTEX_BYTES + point.size_bytes() + 8 * self.edges;
@@ -149,19 +153,22 @@ impl VectorGraph {
         let mut best = BinaryHeap::new();
         if 0 < linked {
             let start = self.descend(point, 1).await;
-            let counts = |number: u32, own: &Vertex| 0 < own.rows && (number as usize) < linked;
+            let counts =
+                |number: u32, vertex: &Vertex| 0 < vertex.rows && (number as usize) < linked;
             best = self.walk(point, start, 0, count, &counts).await;
         }
         for number in linked as u32..points as u32 {
-            if let Some(own) = self.vertices().get(number as usize).filter(|own| 0 < own.rows) {
-                keep_smallest(&mut best, (self.metric.rank(point, &own.point), number), count);
+            if let Some(vertex) =
+                self.vertices().get(number as usize).filter(|vertex| 0 < vertex.rows)
+            {
+                keep_smallest(&mut best, (self.metric.rank(point, &vertex.point), number), count);
             }
             self.pause_if_spent().await;
         }
         let rows = self.rows.lock();
         let keys = best.into_sorted_vec().into_iter().flat_map(|(rank, number)| {
-            let own = rows.by_vertex.range((number, Key::MIN)..(number + 1, Key::MIN));
-            own.map(move |(_, key)| (rank, key.clone()))
+            let vertex_rows = rows.by_vertex.range((number, Key::MIN)..(number + 1, Key::MIN));
+            vertex_rows.map(move |(_, key)| (rank, key.clone()))
         });
         keys.take(count).collect()
     }
@@ -184,7 +191,7 @@ impl VectorGraph {
                 .walk(point, nearest, layer, 1, &|_, _| true)
                 .await
                 .pop()
-                .map_or(nearest, |own| own.1);
+                .map_or(nearest, |ranked| ranked.1);
         }
         nearest
     }
@@ -198,42 +205,52 @@ impl VectorGraph {
         count: usize,
         counts: &dyn Fn(u32, &Vertex) -> bool,
     ) -> BinaryHeap<Ranked> {
-        let (mut best, mut open, mut next) = (BinaryHeap::new(), BinaryHeap::new(), vec![start]);
+        let mut best = BinaryHeap::new();
+        let mut open = BinaryHeap::new();
+        let mut next = vec![start];
         let mut seen =
             FixedSet::with_capacity_and_hasher(self.edges * count.min(256), Default::default());
         seen.insert(start);
-        let is_near = |best: &BinaryHeap<Ranked>, own: &Ranked| {
-            best.len() < count || Some(own) <= best.peek()
+        let is_near = |best: &BinaryHeap<Ranked>, candidate: &Ranked| {
+            best.len() < count || Some(candidate) <= best.peek()
         };
         loop {
             self.pause_if_spent().await;
             let all = self.vertices();
-            for own in next.drain(..).map(|number| self.ranked(&all, point, number)) {
-                if is_near(&best, &own) {
-                    open.push(Reverse(own));
-                    if counts(own.1, &all[own.1 as usize]) {
-                        keep_smallest(&mut best, own, count);
+            for candidate in next.drain(..).map(|number| self.ranked(&all, point, number)) {
+                if is_near(&best, &candidate) {
+                    open.push(Reverse(candidate));
+                    if counts(candidate.1, &all[candidate.1 as usize]) {
+                        keep_smallest(&mut best, candidate, count);
                     }
                 }
             }
-            let Some(Reverse((_, number))) = open.pop().filter(|own| is_near(&best, &own.0)) else {
+            let Some(Reverse((_, number))) =
+                open.pop().filter(|candidate| is_near(&best, &candidate.0))
+            else {
                 return best;
             };
             work::charge(work::ROW);
-            next.extend(all[number as usize].layers[layer].iter().filter(|own| seen.insert(**own)));
+            next.extend(
+                all[number as usize].layers[layer]
+                    .iter()
+                    .filter(|neighbour| seen.insert(**neighbour)),
+            );
         }
     }
 
     /// Gives the first point without edges its edges. Returns `false` if there is none.
     pub(super) async fn link_next(&self) -> bool {
         let new = self.size.get().linked;
-        let Some(point) = self.vertices().get(new).map(|own| own.point.clone()) else {
+        let Some(point) = self.vertices().get(new).map(|vertex| vertex.point.clone()) else {
             return false;
         };
-        let (mut rng, (_, top)) = (Rng::new(new as u64), self.entry.get());
+        let mut rng = Rng::new(new as u64);
+        let (_, top) = self.entry.get();
         let count =
             (1..LAYERS_MAX).find(|_| rng.below(self.edges as u64) != 0).unwrap_or(LAYERS_MAX);
-        let (mut start, mut layers) = (self.descend(&point, count).await, vec![Vec::new(); count]);
+        let mut start = self.descend(&point, count).await;
+        let mut layers = vec![Vec::new(); count];
         for layer in (0..count.min(top)).rev() {
             let near = self.walk(&point, start, layer, self.candidates, &|_, _| true).await;
             layers[layer] = self.spread(near.into_vec(), layer).await;
@@ -262,9 +279,12 @@ impl VectorGraph {
         }
         let candidates = {
             let all = self.vertices();
-            let own = &all[from];
+            let vertex = &all[from];
             Vec::from_iter(
-                own.layers[layer].iter().chain([&to]).map(|to| self.ranked(&all, &own.point, *to)),
+                vertex.layers[layer]
+                    .iter()
+                    .chain([&to])
+                    .map(|to| self.ranked(&all, &vertex.point, *to)),
             )
         };
         let kept = self.spread(candidates, layer).await;
@@ -275,14 +295,15 @@ impl VectorGraph {
     /// different directions. The nearest other candidates fill half of the places.
     async fn spread(&self, mut candidates: Vec<Ranked>, layer: usize) -> Vec<u32> {
         let places = self.edges_max(layer);
-        let (mut kept, mut others) = (Vec::with_capacity(places), Vec::new());
+        let mut kept = Vec::with_capacity(places);
+        let mut others = Vec::new();
         candidates.sort_unstable();
         for (rank, number) in candidates {
             self.pause_if_spent().await;
             let all = self.vertices();
             let point = &all[number as usize].point;
             match kept.len() < places
-                && kept.iter().all(|own| rank <= self.ranked(&all, point, *own).0)
+                && kept.iter().all(|neighbour| rank <= self.ranked(&all, point, *neighbour).0)
             {
                 true => kept.push(number),
                 false => others.push(number),

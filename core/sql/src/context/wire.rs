@@ -113,7 +113,7 @@ impl<'a> Encoder<'a> {
     #[cold]
     fn recode(&self, fields: &[Field], start: usize, out: &mut Vec<u8>) -> Result<(), SqlError> {
         let is_binary = |at: usize| self.formats.is_some_and(|formats| formats.of(at) == 1);
-        let types = fields.iter().enumerate().map(|(at, own)| is_binary(at).then_some(&own.ty));
+        let types = fields.iter().enumerate().map(|(at, field)| is_binary(at).then_some(&field.ty));
         let row = out.split_off(start);
         Recoding::To(self.style.encoding).sized(types, &row, out)
     }
@@ -141,7 +141,8 @@ pub fn decode_parameter(
     bytes: &Bytes,
     moment: &Moment<'_>,
 ) -> Result<Datum, SqlError> {
-    let (mut bytes, mut recoded) = (&bytes[..], Vec::new());
+    let mut bytes = &bytes[..];
+    let mut recoded = Vec::new();
     if moment.style.encoding.converts() {
         let binary = (format == 1).then_some(ty);
         Recoding::From(moment.style.encoding).value(binary, bytes, &mut recoded)?;

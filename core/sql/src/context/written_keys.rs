@@ -37,14 +37,14 @@ impl KeyValueLog {
 
     /// Makes the first write of a key its last one.
     pub fn prefer_first(&mut self, key: &Key) {
-        if let Some(at) = self.entries.iter().position(|own| own.0 == *key) {
+        if let Some(at) = self.entries.iter().position(|entry| entry.0 == *key) {
             self.entries.rotate_left(at + 1);
         }
     }
 
     /// Returns the values of the last write of a key.
     pub(super) fn get(&self, key: &Key) -> Option<&Row> {
-        self.entries.iter().rfind(|own| own.0 == *key).map(|own| &own.1)
+        self.entries.iter().rfind(|entry| entry.0 == *key).map(|entry| &entry.1)
     }
 }
 
@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn only_the_latest_keys_are_kept() {
-        let (mut all, key) = (KeyValueLog::default(), |at: i32| at.to_be_bytes().to_vec().into());
+        let mut all = KeyValueLog::default();
+        let key = |at: i32| at.to_be_bytes().to_vec().into();
         (0..100_000).for_each(|at| all.add(&key(at / 2), vec![Datum::Int4(at)]));
         assert_eq!(all.get(&key(0)), None);
         assert_eq!(all.get(&key(49_999)), Some(&vec![Datum::Int4(99_999)]));

@@ -43,6 +43,8 @@ pub async fn bootstrap(
     if txn.get(counter).await?.iter().any(Option::is_some) {
         return txn.rollback().await;
     }
+
+    // Write the version of the catalog, the first databases and the superuser.
     txn.changes_catalog();
     for (oid, name) in DATABASES {
         let database = DatabaseDescriptor {
@@ -60,9 +62,13 @@ pub async fn bootstrap(
         server_key: given.server_key,
     });
     rows::insert_described(&txn, &Principal::superuser(verifier)).await?;
+
+    // New clusters use READ COMMITTED unless SERIALIZABLE is configured.
     if isolation != Some("serializable") {
         rows::insert_described(&txn, &DefaultSetting::read_committed()).await?;
     }
+
+    // Start the counter of OIDs.
     let first = u64::from(FIRST_USER_OID).to_be_bytes();
     rows::insert(&txn, table, table.key(OBJECT_COUNTER), first.to_vec().into()).await?;
     txn.commit().await.map(|_| ())

@@ -118,9 +118,9 @@ impl TableDefinitions for CatalogCache {
             };
             Ok(tables.iter().filter_map(|id| before.table_of_rows(*id)).all(|old| {
                 after.table_of_rows(old.id).is_some_and(|new| {
-                    let has_index = |id| new.indexes.iter().any(|own| own.id == id);
+                    let has_index = |id| new.indexes.iter().any(|new_index| new_index.id == id);
                     old.dropped.len() == new.dropped.len()
-                        && old.indexes.iter().all(|own| has_index(own.id))
+                        && old.indexes.iter().all(|old_index| has_index(old_index.id))
                 })
             }))
         })

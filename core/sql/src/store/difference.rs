@@ -81,9 +81,13 @@ fn changes(sides: &[Option<Definition>; 2], names: &ItemNames<'_>) -> Vec<AuditR
     });
     let grantee = |item: &Item| item.grantee.map(|role| names.role(role)).unwrap_or_default();
     let mut records = Vec::new();
+
+    // Record the removed items.
     for (_, item) in old.iter().filter(|(part, _)| !new.contains_key(*part)) {
         records.push(record(item.actions.1, &item.object, &grantee(item), ""));
     }
+
+    // Record the new items, and each change of a name, an owner or other facts.
     for (part, item) in &new {
         let Some(was) = old.get(part) else {
             records.push(record(item.actions.0, &item.object, &grantee(item), &item.attributes()));

@@ -55,7 +55,8 @@ async fn changed_places(
     txn: &Transaction,
     interval: &HistoryBody,
 ) -> Result<BTreeMap<Place, bool>, TxnError> {
-    let (mut places, mut changed) = (BTreeMap::new(), BTreeSet::new());
+    let mut places = BTreeMap::new();
+    let mut changed = BTreeSet::new();
     for includes_older in [false, true] {
         let mut body =
             HistoryBody { span: SystemTable::Tables.span(), includes_older, ..interval.clone() };
@@ -68,7 +69,8 @@ async fn changed_places(
                     continue;
                 }
                 let table = described(&found.value).map_err(rows::corrupted)?;
-                places.extend(table.iter().flat_map(places_of).map(|own| (own, !includes_older)));
+                places
+                    .extend(table.iter().flat_map(places_of).map(|place| (place, !includes_older)));
             }
         }
     }
@@ -87,16 +89,18 @@ fn reads(interval: &HistoryBody, places: &BTreeMap<Place, bool>) -> Vec<HistoryB
         let mut add = |span, includes_older| {
             all.push(HistoryBody { family, span, includes_older, ..*interval })
         };
-        for (new, _) in places.iter().filter(|own| *own.1 && family_of(own.0) == family) {
-            let own = Span::prefix(new.to_vec().into());
+        for (new, _) in
+            places.iter().filter(|place_entry| *place_entry.1 && family_of(place_entry.0) == family)
+        {
+            let place_span = Span::prefix(new.to_vec().into());
             add(
                 Span {
-                    start: std::mem::replace(&mut rest.start, own.end.clone()),
-                    end: own.start.clone(),
+                    start: std::mem::replace(&mut rest.start, place_span.end.clone()),
+                    end: place_span.start.clone(),
                 },
                 false,
             );
-            add(own, true);
+            add(place_span, true);
         }
         add(rest, false);
     }
@@ -118,25 +122,35 @@ pub async fn export(
         up_to: txn.read_timestamp(),
         includes_older: false,
     };
+
+    // Find the tables and indexes to export. Those marked with `true` also need their older versions.
     let mut places = BTreeMap::from_iter(
-        exported_places(catalog).iter().map(|own| (place(own.table, own.index), false)),
+        exported_places(catalog)
+            .iter()
+            .map(|index_ref| (place(index_ref.table, index_ref.index), false)),
     );
     places.extend(changed_places(txn, &interval).await?);
+
+    // The key `last` begins with its shard. The export continues in that shard and family.
     let (first, last) = last.split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
-    let (mut block, reached) = (BlockWriter::default(), (*first, family_of(last)));
+    let mut block = BlockWriter::default();
+    let reached = (*first, family_of(last));
+
+    // Read the history of each shard in order, until the block is full.
     let shards = source.router().cache().map().first_shards();
     for shard in shards {
         let head = shard.0.to_be_bytes();
+        // Skip what earlier blocks contain.
         for mut body in
-            reads(&interval, &places).into_iter().filter(|own| reached <= (head, own.family))
+            reads(&interval, &places).into_iter().filter(|body| reached <= (head, body.family))
         {
             if reached == (head, body.family) {
                 body.span.start = body.span.start.max(Key::from(last.to_vec()).successor());
             }
             while !body.span.is_empty() {
                 let rows = txn.history(shard, &mut body).await?;
-                for (key, found) in rows.iter().filter(|own| {
-                    own.0.0.first_chunk().is_some_and(|own: &Place| places.contains_key(own))
+                for (key, found) in rows.iter().filter(|row| {
+                    row.0.0.first_chunk().is_some_and(|prefix: &Place| places.contains_key(prefix))
                 }) {
                     block.push(
                         [&head, &key.0],
@@ -177,12 +191,12 @@ impl DatedRow {
             return Ok(Self { key, committed, stored: Timestamp::MAX, value });
         }
         let committed = Timestamp(Reader::new(&value).u64()?);
-        let (own, stored) =
+        let (row_key, stored) =
             split_physical(&key).ok_or(CodecError::Malformed("key has no timestamp"))?;
         let value = Some(value.slice(STAMP_BYTES..))
-            .filter(|own| !version::is_tombstone(own))
+            .filter(|stored_value| !version::is_tombstone(stored_value))
             .unwrap_or_default();
-        Ok(Self { key: key.slice_ref(own), committed, stored, value })
+        Ok(Self { key: key.slice_ref(row_key), committed, stored, value })
     }
 
     /// Returns its key and its value in a block of changes.
@@ -226,28 +240,32 @@ impl LiveRows {
     /// [`CodecError`] if a descriptor cannot be decoded.
     pub fn admit(&mut self, row: &DatedRow) -> Result<bool, CodecError> {
         let mut key = Reader::new(&row.key);
-        let (shard, table, index) = (key.u32()?, TableId(key.u32()?), IndexId(key.u32()?));
+        let shard = key.u32()?;
+        let table = TableId(key.u32()?);
+        let index = IndexId(key.u32()?);
         if row.value.is_empty() {
             return Ok(false);
         } else if shard != SYSTEM_SHARD.0 {
             return Ok(self.places.contains(&place(table, index))
                 || self.table.is_none()
-                    && LARGE_OBJECT_TABLES.iter().any(|own| own.table == table));
+                    && LARGE_OBJECT_TABLES.iter().any(|index_ref| index_ref.table == table));
         } else if table.0 == SystemTable::Tables as u32 {
             let found = described::<TableDescriptor>(&row.value)?
-                .filter(|own| self.database.as_ref().is_none_or(|wanted| wanted.1 == own.database))
-                .filter(|own| {
-                    own.parent.is_some()
-                        || own.partitioning.is_some()
-                        || self.table.as_ref().is_none_or(|name| *name == own.name)
+                .filter(|descriptor| {
+                    self.database.as_ref().is_none_or(|wanted| wanted.1 == descriptor.database)
+                })
+                .filter(|descriptor| {
+                    descriptor.parent.is_some()
+                        || descriptor.partitioning.is_some()
+                        || self.table.as_ref().is_none_or(|name| *name == descriptor.name)
                 });
             self.places.extend(found.iter().flat_map(places_of));
         } else if table.0 == SystemTable::Databases as u32
             && let Some((name, oid)) = &mut self.database
         {
             *oid = described::<DatabaseDescriptor>(&row.value)?
-                .filter(|own| own.name == *name)
-                .map_or(*oid, |own| own.oid);
+                .filter(|database| database.name == *name)
+                .map_or(*oid, |database| database.oid);
         }
         Ok(true)
     }

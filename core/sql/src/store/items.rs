@@ -117,10 +117,10 @@ impl Definition {
             .or_else(|| of(row, Self::Role))
             .or_else(|| of(row, Self::Schema))
             .or_else(|| of(row, Self::Extension))
-            .or_else(|| of(row, |own| Self::Type(Box::new(own))))
-            .or_else(|| of(row, |own| Self::Routine(Box::new(own))))
-            .or_else(|| of(row, |own| Self::Table(Box::new(own))))
-            .or_else(|| of(row, |own| Self::View(Box::new(own))))
+            .or_else(|| of(row, |descriptor| Self::Type(Box::new(descriptor))))
+            .or_else(|| of(row, |routine| Self::Routine(Box::new(routine))))
+            .or_else(|| of(row, |descriptor| Self::Table(Box::new(descriptor))))
+            .or_else(|| of(row, |view| Self::View(Box::new(view))))
             .or_else(|| of(row, Self::Sequence))
             .or_else(|| of(row, Self::Comment))
             .or_else(|| of(row, Self::Setting))
@@ -135,11 +135,11 @@ impl Definition {
     /// Returns what identifies the object across a renaming, or `None` if the key of its row does that.
     pub(super) fn identity(&self) -> Option<Key> {
         let numbers = match self {
-            Self::Database(own) => [0, own.oid],
-            Self::Role(own) => [0, own.oid],
-            Self::Schema(own) => [own.database, own.oid],
-            Self::Type(own) => [own.database, own.definition.oid],
-            Self::Routine(own) => [own.database, own.oid],
+            Self::Database(database) => [0, database.oid],
+            Self::Role(role) => [0, role.oid],
+            Self::Schema(schema) => [schema.database, schema.oid],
+            Self::Type(descriptor) => [descriptor.database, descriptor.definition.oid],
+            Self::Routine(routine) => [routine.database, routine.oid],
             Self::Extension(_) | Self::Table(_) | Self::View(_) | Self::Sequence(_) => return None,
             Self::Comment(_) | Self::Setting(_) | Self::Protection(_) => return None,
         };
@@ -153,54 +153,70 @@ impl Definition {
 
     /// Returns its items. The parts of a table are left out unless the table exists before and after the statement.
     pub(super) fn items(&self, names: &ItemNames<'_>, stays: bool) -> Items {
+        // Some objects have several items. All others have one.
         let whole = match self {
-            Self::Role(own) => return role_items(own, names),
-            Self::Table(own) => return table_items(own, names, stays),
-            Self::Protection(own) => return policy_items(own, names),
-            Self::Database(own) => return database_items(own, names),
-            Self::Schema(own) => {
-                Some(names.item("schema", own.database, &[&own.name], Some(own.owner)))
+            Self::Role(role) => return role_items(role, names),
+            Self::Table(table) => return table_items(table, names, stays),
+            Self::Protection(protection) => return policy_items(protection, names),
+            Self::Database(database) => return database_items(database, names),
+            Self::Schema(schema) => {
+                Some(names.item("schema", schema.database, &[&schema.name], Some(schema.owner)))
             }
-            Self::Extension(own) => {
-                Some(names.item("extension", own.database, &[&own.schema, &own.name], None))
+            Self::Extension(extension) => Some(names.item(
+                "extension",
+                extension.database,
+                &[&extension.schema, &extension.name],
+                None,
+            )),
+            Self::Type(descriptor) => {
+                let name = [&*descriptor.definition.schema, &descriptor.definition.name];
+                let item = names.item("type", descriptor.database, &name, Some(descriptor.owner));
+                Some(
+                    item.value("labels", &descriptor.definition.labels)
+                        .value("definition", &descriptor.shape),
+                )
             }
-            Self::Type(own) => {
-                let name = [&*own.definition.schema, &own.definition.name];
-                let item = names.item("type", own.database, &name, Some(own.owner));
-                Some(item.value("labels", &own.definition.labels).value("definition", &own.shape))
-            }
-            Self::Routine(own) => Some(routine_item(own, names)),
-            Self::View(own) => {
-                let name = [&*own.schema, &own.name];
-                let item = names.item("view", own.database, &name, Some(own.owner));
-                let item = if own.settings == Default::default() {
+            Self::Routine(routine) => Some(routine_item(routine, names)),
+            Self::View(view) => {
+                let name = [&*view.schema, &view.name];
+                let item = names.item("view", view.database, &name, Some(view.owner));
+                let item = if view.settings == Default::default() {
                     item
                 } else {
                     item.value(
                         "settings",
-                        &(&own.settings.options, &own.settings.defaults, &own.settings.triggers),
+                        &(&view.settings.options, &view.settings.defaults, &view.settings.triggers),
                     )
                 };
-                Some(item.value("columns", &own.columns).value("query", &(&own.query, &own.uses)))
+                Some(
+                    item.value("columns", &view.columns).value("query", &(&view.query, &view.uses)),
+                )
             }
-            Self::Sequence(own) => {
-                let name = [&*own.schema, &own.name];
+            Self::Sequence(sequence) => {
+                let name = [&*sequence.schema, &sequence.name];
+                // The name and the owner are compared separately, so the definition leaves them out.
                 let (schema, unnamed) = Default::default();
-                let rest =
-                    SequenceDescriptor { schema, name: unnamed, owner: 0, sets: 0, ..own.clone() };
-                let item = names.item("sequence", own.database, &name, Some(own.owner));
-                Some(item.value("definition", &rest).value("restart", &own.sets))
+                let rest = SequenceDescriptor {
+                    schema,
+                    name: unnamed,
+                    owner: 0,
+                    sets: 0,
+                    ..sequence.clone()
+                };
+                let item = names.item("sequence", sequence.database, &name, Some(sequence.owner));
+                Some(item.value("definition", &rest).value("restart", &sequence.sets))
             }
-            Self::Comment(own) => names.commented(own).map(|object| {
-                Item::new(object, ("comment", "remove comment"), None).value("comment", &own.text)
+            Self::Comment(comment) => names.commented(comment).map(|object| {
+                Item::new(object, ("comment", "remove comment"), None)
+                    .value("comment", &comment.text)
             }),
-            Self::Setting(own) => {
-                let mut object = format!("parameter {}", quote_ident(&own.name));
-                if own.database != 0 {
-                    object += &format!(" in database {}", names.database(own.database));
+            Self::Setting(setting) => {
+                let mut object = format!("parameter {}", quote_ident(&setting.name));
+                if setting.database != 0 {
+                    object += &format!(" in database {}", names.database(setting.database));
                 }
-                let role = (!own.is_of_system()).then_some(own.role);
-                Some(Item::new(object, ("set", "reset"), role).value("value", &own.value))
+                let role = (!setting.is_of_system()).then_some(setting.role);
+                Some(Item::new(object, ("set", "reset"), role).value("value", &setting.value))
             }
         };
         whole.into_iter().map(|item| (("", 0, 0), item)).collect()
@@ -212,29 +228,35 @@ fn database_items(database: &DatabaseDescriptor, names: &ItemNames<'_>) -> Items
         .item("database", database.oid, &[&database.name], Some(database.owner))
         .value("connection limit", &database.connection_limit)
         .value("closed", &database.is_closed);
-    let publications = database.publications.iter().map(|own| {
-        let item = names.item("publication", database.oid, &[&own.name], Some(own.owner)).flag(
-            own.has_all_tables,
-            "ALL TABLES",
-            "LISTED TABLES",
-        );
+    let publications = database.publications.iter().map(|publication| {
+        let item = names
+            .item("publication", database.oid, &[&publication.name], Some(publication.owner))
+            .flag(publication.has_all_tables, "ALL TABLES", "LISTED TABLES");
         (
-            ("publication", own.oid, 0),
-            item.value("schemas", &own.schemas).value("options", &(own.actions, own.is_via_root)),
+            ("publication", publication.oid, 0),
+            item.value("schemas", &publication.schemas)
+                .value("options", &(publication.actions, publication.is_via_root)),
         )
     });
-    let subscriptions = database.subscriptions.iter().map(|own| {
-        let item = names.item("subscription", database.oid, &[&own.name], Some(own.owner));
+    let subscriptions = database.subscriptions.iter().map(|subscription| {
+        let item = names.item(
+            "subscription",
+            database.oid,
+            &[&subscription.name],
+            Some(subscription.owner),
+        );
         (
-            ("subscription", own.oid, 0),
-            item.flag(own.is_enabled, "ENABLE", "DISABLE").value("definition", &own.revision),
+            ("subscription", subscription.oid, 0),
+            item.flag(subscription.is_enabled, "ENABLE", "DISABLE")
+                .value("definition", &subscription.revision),
         )
     });
     publications.chain(subscriptions).chain([(("", 0, 0), whole)]).collect()
 }
 
 fn role_items(role: &Principal, names: &ItemNames<'_>) -> Items {
-    let (name, options) = (quote_ident(&role.name), &role.options);
+    let name = quote_ident(&role.name);
+    let options = &role.options;
     let whole = Item::named(format!("role {name}"), name, None)
         .flag(role.superuser, "SUPERUSER", "NOSUPERUSER")
         .flag(role.login, "LOGIN", "NOLOGIN")
@@ -272,6 +294,7 @@ fn routine_item(routine: &RoutineDescriptor, names: &ItemNames<'_>) -> Item {
 }
 
 fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool) -> Items {
+    // The first item is the table itself.
     let word = if table.materialized.is_some() { "materialized view" } else { "table" };
     let whole = names
         .item(word, table.database, &[&table.schema, &table.name], Some(table.owner))
@@ -280,47 +303,57 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
         .value("parents", &table.inheritance.parents)
         .value("settings", &(&table.tuning, table.of_type))
         .value("checks of foreign keys", &table.skips_references)
-        .value("query", &table.materialized.as_ref().map(|own| &own.view.query));
+        .value("query", &table.materialized.as_ref().map(|materialized| &materialized.view.query));
     let of = whole.object.clone();
     let mut items = Items::from([(("", 0, 0), whole)]);
     if !with_parts {
         return items;
     }
-    for own in &table.columns {
-        let item = Item::part("column", &own.name, &of)
-            .flag(own.nullable, "NULL", "NOT NULL")
-            .value("type", &(&own.ty, own.rules))
-            .value("default", &(&own.default, own.generated));
-        items.insert(("column", own.id.into(), 0), item);
+
+    // Add an item for each column, index, constraint, trigger and partition.
+    for column in &table.columns {
+        let item = Item::part("column", &column.name, &of)
+            .flag(column.nullable, "NULL", "NOT NULL")
+            .value("type", &(&column.ty, column.rules))
+            .value("default", &(&column.default, column.generated));
+        items.insert(("column", column.id.into(), 0), item);
     }
-    for own in &table.indexes {
+    for index in &table.indexes {
         // The phases of a build are no changes of the definition.
-        let options = IndexOptions { build: None, ..own.options.clone() };
-        let item = Item::part("index", &own.name, &of).value("definition", &options);
-        items.insert(("index", own.oid, 0), item.flag(own.is_key(), "UNIQUE", "NOT UNIQUE"));
+        let options = IndexOptions { build: None, ..index.options.clone() };
+        let item = Item::part("index", &index.name, &of).value("definition", &options);
+        items.insert(("index", index.oid, 0), item.flag(index.is_key(), "UNIQUE", "NOT UNIQUE"));
     }
-    let checks = table.checks.iter().map(|own| (own.oid, &own.name, own.valid));
-    let keys = table.foreign_keys.iter().map(|own| (own.oid, &own.name, own.valid));
+    let checks = table.checks.iter().map(|check| (check.oid, &check.name, check.valid));
+    let keys = table
+        .foreign_keys
+        .iter()
+        .map(|foreign_key| (foreign_key.oid, &foreign_key.name, foreign_key.valid));
     for (oid, name, is_valid) in checks.chain(keys) {
         let item = Item::part("constraint", name, &of).flag(is_valid, "VALID", "NOT VALID");
         items.insert(("constraint", oid, 0), item);
     }
-    for own in &table.triggers {
-        let item = Item::part("trigger", &own.name, &of)
-            .flag(own.enabled, "ENABLED", "DISABLED")
-            .value("function", &(own.function, &own.arguments))
-            .value("definition", &(&own.kind, &own.columns, &own.condition, &own.clauses));
-        items.insert(("trigger", own.oid, 0), item);
+    for trigger in &table.triggers {
+        let item = Item::part("trigger", &trigger.name, &of)
+            .flag(trigger.enabled, "ENABLED", "DISABLED")
+            .value("function", &(trigger.function, &trigger.arguments))
+            .value(
+                "definition",
+                &(&trigger.kind, &trigger.columns, &trigger.condition, &trigger.clauses),
+            );
+        items.insert(("trigger", trigger.oid, 0), item);
     }
-    for own in table.partitions() {
+    for partition in table.partitions() {
         let name = names
             .find(|catalog| {
-                catalog.table_by_oid(own.oid).map(|own| qualified(&[&own.schema, &own.name]))
+                catalog
+                    .table_by_oid(partition.oid)
+                    .map(|descriptor| qualified(&[&descriptor.schema, &descriptor.name]))
             })
             .unwrap_or_default();
         let object = format!("partition {name} of {of}");
         let item = Item { name, ..Item::new(object, ("attach", "detach"), None) };
-        items.insert(("partition", own.oid, 0), item);
+        items.insert(("partition", partition.oid, 0), item);
     }
     items
 }
@@ -334,17 +367,17 @@ fn policy_items(protection: &Protection, names: &ItemNames<'_>) -> Items {
     ] {
         items.extend(is_set.then(|| ((actions.0, 0, 0), Item::new(of.clone(), actions, None))));
     }
-    for own in &protection.policies {
-        let item = Item::part("policy", &own.name, &of)
-            .flag(own.is_restrictive, "RESTRICTIVE", "PERMISSIVE")
-            .value("commands", &own.commands)
-            .value("USING", &own.using)
-            .value("WITH CHECK", &own.check);
-        for role in &own.roles {
+    for policy in &protection.policies {
+        let item = Item::part("policy", &policy.name, &of)
+            .flag(policy.is_restrictive, "RESTRICTIVE", "PERMISSIVE")
+            .value("commands", &policy.commands)
+            .value("USING", &policy.using)
+            .value("WITH CHECK", &policy.check);
+        for role in &policy.roles {
             let applies = Item::new(item.object.clone(), ("add role", "remove role"), Some(*role));
-            items.insert(("role", own.oid, *role), applies);
+            items.insert(("role", policy.oid, *role), applies);
         }
-        items.insert(("policy", own.oid, 0), item);
+        items.insert(("policy", policy.oid, 0), item);
     }
     items
 }
@@ -377,7 +410,10 @@ impl ItemNames<'_> {
 
     fn database(&self, oid: u32) -> String {
         let find = |catalog: &Catalog| {
-            catalog.databases().find(|own| own.oid == oid).map(|own| quote_ident(&own.name))
+            catalog
+                .databases()
+                .find(|database| database.oid == oid)
+                .map(|database| quote_ident(&database.name))
         };
         self.find(find).unwrap_or_else(|| oid.to_string())
     }
@@ -433,33 +469,37 @@ impl ItemNames<'_> {
         }
         let find = |catalog: &Catalog| {
             let columns = catalog.column_names(oid);
-            columns.iter().find(|(own, _)| *own == number).map(|(_, name)| quote_ident(name))
+            columns
+                .iter()
+                .find(|(column_number, _)| *column_number == number)
+                .map(|(_, name)| quote_ident(name))
         };
         format!("column {} of {whole}", self.find(find).unwrap_or_else(|| number.to_string()))
     }
 
     /// Returns the text of the object of a comment, or `None` if the object was dropped.
     fn commented(&self, comment: &CommentDescriptor) -> Option<String> {
-        let (catalog, oid) = (self.after, comment.object);
+        let catalog = self.after;
+        let oid = comment.object;
         if PARTS_OF_TABLES.contains(&comment.class) {
             let has_it = |table: &&std::rc::Rc<TableDescriptor>| {
-                let oids = table.indexes.iter().map(|own| own.oid);
-                oids.chain(table.checks.iter().map(|own| own.oid))
-                    .chain(table.foreign_keys.iter().map(|own| own.oid))
-                    .chain(table.triggers.iter().map(|own| own.oid))
-                    .any(|own| own == oid)
+                let oids = table.indexes.iter().map(|index| index.oid);
+                oids.chain(table.checks.iter().map(|check| check.oid))
+                    .chain(table.foreign_keys.iter().map(|foreign_key| foreign_key.oid))
+                    .chain(table.triggers.iter().map(|trigger| trigger.oid))
+                    .any(|part_oid| part_oid == oid)
             };
             let items = table_items(catalog.tables(self.database).find(has_it)?, self, true);
-            let mut found = items.into_iter().filter(|((_, own, _), _)| *own == oid);
+            let mut found = items.into_iter().filter(|((_, part_oid, _), _)| *part_oid == oid);
             return found.next_back().map(|(_, item)| item.object);
         }
         if let Some((_, object)) = self.protected((self.database, oid, None)) {
             let part = if oid == CommentDescriptor::PUBLIC { 0 } else { comment.part };
             return Some(self.column(oid, i16::try_from(part).ok()?, &object));
         }
-        let role = catalog.security.roles.get(&oid).map(|own| ("role", &own.name));
-        let extension = catalog.extensions(self.database).find(|own| own.oid == oid);
-        let (word, name) = role.or(extension.map(|own| ("extension", &own.name)))?;
+        let role = catalog.security.roles.get(&oid).map(|role| ("role", &role.name));
+        let extension = catalog.extensions(self.database).find(|extension| extension.oid == oid);
+        let (word, name) = role.or(extension.map(|extension| ("extension", &extension.name)))?;
         Some(format!("{word} {}", quote_ident(name)))
     }
 }

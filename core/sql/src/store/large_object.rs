@@ -153,7 +153,9 @@ impl LargeObjectScan {
         command: CommandNumber,
     ) -> Result<Option<Vec<Found>>, TxnError> {
         let Some(span) = self.rest.take() else { return Ok(None) };
-        let (lock, wait, rows_max) = (LockMode::None, LockWait::No, limit::KEYS_READ_MAX);
+        let lock = LockMode::None;
+        let wait = LockWait::No;
+        let rows_max = limit::KEYS_READ_MAX;
         let request = ScanRequest {
             index_ref: self.table,
             route: self.route,

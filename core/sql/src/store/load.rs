@@ -32,21 +32,23 @@ async fn changes(
     source: &CatalogRows,
     txn: &Transaction,
 ) -> Result<(RowChanges, Vec<RowId>), TxnError> {
-    let own = own_changes(txn);
+    let uncommitted_changes = own_changes(txn);
     let spans: Vec<(usize, Span)> = match txn.catalog_writes_since(source.at).await? {
         Some(keys) => {
-            let table_of = |key: &Key| TABLES.iter().position(|it| it.span().contains(&key.0));
+            let table_of =
+                |key: &Key| TABLES.iter().position(|table| table.span().contains(&key.0));
             let committed = keys.into_iter().filter_map(|key| Some((table_of(&key)?, key)));
             let ids = committed.chain(source.uncommitted.iter().cloned());
-            let ids = ids.filter(|id| !own.contains_key(id));
+            let ids = ids.filter(|id| !uncommitted_changes.contains_key(id));
             ids.map(|(at, key)| (at, Span::point(key))).collect()
         }
         None => TABLES.iter().map(|table| table.span()).enumerate().collect(),
     };
-    let uncommitted = own.keys().cloned().collect();
-    let mut changes = own;
+    let uncommitted = uncommitted_changes.keys().cloned().collect();
+    let mut changes = uncommitted_changes;
     for (at, span) in spans {
-        let (start, end) = ((at, span.start.clone()), (at, span.end.clone()));
+        let start = (at, span.start.clone());
+        let end = (at, span.end.clone());
         let old = source.rows.after(|id| *id < start).take_while(|(id, _)| *id < end);
         changes.extend(old.map(|(id, _)| (id.clone(), None)));
         let new = rows::rows_in(txn, TABLES[at], span).await?;

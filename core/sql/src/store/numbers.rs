@@ -177,7 +177,8 @@ impl Numbers {
         // The blocks of dropped sequences remain, so the oldest block is evicted.
         if knob::sequences_max() <= sequences.len()
             && !sequences.contains_key(&sequence.oid)
-            && let Some((&oldest, _)) = sequences.iter().min_by_key(|own| own.1.reserved.1)
+            && let Some((&oldest, _)) =
+                sequences.iter().min_by_key(|cached_sequence| cached_sequence.1.reserved.1)
         {
             sequences.remove(&oldest); // its values become a gap
         }
@@ -188,10 +189,10 @@ impl Numbers {
 
     fn turns(&self, sequence: u32) -> Arc<NodeMutex<()>> {
         let mut all = self.refills.lock();
-        all.retain(|_, own| 0 < own.strong_count());
-        let own = all.get(&sequence).and_then(Weak::upgrade).unwrap_or_default();
-        all.insert(sequence, Arc::downgrade(&own));
-        own
+        all.retain(|_, mutex| 0 < mutex.strong_count());
+        let mutex = all.get(&sequence).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(sequence, Arc::downgrade(&mutex));
+        mutex
     }
 
     /// Drops the reserved block of a sequence that was set or dropped.
@@ -381,6 +382,8 @@ where
 async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option<u64>, TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
+
+    // Lock the counter. Its value is the first number of the block.
     let key = SystemTable::Counters.key(OBJECT_COUNTER);
     let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(lock_wait())).await?;
     let bytes = found.as_ref().and_then(|found| <[u8; 8]>::try_from(&found.row[..]).ok());
@@ -388,6 +391,8 @@ async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option
         return Err(TxnError::Corrupted("counter of objects".to_owned()));
     };
     let first = u64::from_be_bytes(bytes);
+
+    // Add the block to the total of the role. That total and a reserve for superusers must still be free.
     let mut needed = knob::object_block();
     if !role.superuser {
         let key = SystemTable::Counters.key(&[*b"role", role.oid.to_be_bytes()].concat());
@@ -407,6 +412,8 @@ async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option
     if knob::objects_end().saturating_sub(first) < needed {
         return txn.rollback().await.map(|()| None);
     }
+
+    // Advance the counter. The block can be used only after the commit.
     let next = (first + knob::object_block()).to_be_bytes().to_vec().into();
     shardforge_kv::mark!(ObjectsReserving, shardforge_base::id::SYSTEM_SHARD);
     rows::put(&txn, SystemTable::Counters, key, next, lock_wait()).await?;

@@ -50,7 +50,8 @@ pub fn is_object_counter(key: &Key) -> bool {
 /// Marks the numbers of a backup as used, in a transaction of its own. Fails with 55000 if any number was drawn
 /// before.
 pub async fn reserve_numbers(source: &Rc<TxnSource>, counter: BulkRow) -> Result<(), SqlError> {
-    let (txn, table) = (source.begin(TxnOptions::default()), SystemTable::Counters);
+    let txn = source.begin(TxnOptions::default());
+    let table = SystemTable::Counters;
     txn.begin_statement().await?;
     let found = rows::get(&txn, table, counter.key.clone(), Some(LockWait::Forever)).await?;
     if found.is_none_or(|found| found.row[..] != u64::from(FIRST_USER_OID).to_be_bytes()) {
@@ -75,8 +76,8 @@ pub async fn restore_row(
     if index_ref.table == SystemTable::Databases.index_ref().table {
         // The original cluster may still use their slots.
         let mut database = DatabaseDescriptor::decode(&row).map_err(rows::corrupted)?;
-        for own in &mut database.subscriptions {
-            (own.is_enabled, own.slot) = (false, None);
+        for subscription in &mut database.subscriptions {
+            (subscription.is_enabled, subscription.slot) = (false, None);
         }
         row = if database.subscriptions.is_empty() { row } else { database.encode() };
     }
@@ -94,8 +95,10 @@ pub async fn restore_row(
 
 /// Removes the databases and the default isolation level of the new cluster. The backup has its own.
 pub async fn remove_first_rows(txn: &Transaction, catalog: &Catalog) -> Result<(), TxnError> {
-    for own in catalog.settings.values().filter(|own| own.role == DefaultSetting::CLUSTER) {
-        rows::remove(txn, DefaultSetting::TABLE, own.key(), LockWait::Forever).await?;
+    for setting in
+        catalog.settings.values().filter(|setting| setting.role == DefaultSetting::CLUSTER)
+    {
+        rows::remove(txn, DefaultSetting::TABLE, setting.key(), LockWait::Forever).await?;
     }
     for database in catalog.databases() {
         rows::remove(txn, SystemTable::Databases, database.key(), LockWait::Forever).await?;

@@ -41,7 +41,8 @@ pub(super) async fn rows_in(
     table: SystemTable,
     span: Span,
 ) -> Result<Vec<Found>, TxnError> {
-    let (mut rows, mut span) = (Vec::new(), Some(span));
+    let mut rows = Vec::new();
+    let mut span = Some(span);
     while let Some(rest) = span {
         let request = ScanRequest {
             index_ref: table.index_ref(),
@@ -86,14 +87,15 @@ pub async fn find<D: Described>(
     key: Key,
     lock: LockMode,
 ) -> Result<Option<D>, TxnError> {
-    let (index_ref, route, wait) =
-        (D::TABLE.index_ref(), Route::All, LockWait::Timeout(knob::request_timeout()));
+    let index_ref = D::TABLE.index_ref();
+    let route = Route::All;
+    let wait = LockWait::Timeout(knob::request_timeout());
     let found = txn
         .get(GetRequest { index_ref, route, keys: vec![key], lock, wait })
         .await?
         .pop()
         .flatten();
-    found.map(|own| D::decode(&own.row).map_err(corrupted)).transpose()
+    found.map(|stored| D::decode(&stored.row).map_err(corrupted)).transpose()
 }
 
 /// Locks a row or its absence against changes by other transactions.
@@ -107,7 +109,9 @@ pub async fn share(
     key: Key,
     wait: LockWait,
 ) -> Result<(), TxnError> {
-    let (index_ref, route, lock) = (table.index_ref(), Route::All, LockMode::Shared);
+    let index_ref = table.index_ref();
+    let route = Route::All;
+    let lock = LockMode::Shared;
     txn.get(GetRequest { index_ref, route, keys: vec![key], lock, wait }).await.map(|_| ())
 }
 

@@ -16,7 +16,8 @@ pub async fn save_statistics(new: &TableStatistics, txn: &Transaction) -> Result
 
 /// Reads the statistics that were stored since the last call.
 pub async fn load_statistics(cache: &StatisticsCache, txn: &Transaction) -> Result<(), TxnError> {
-    let (table, since) = (SystemTable::Statistics, cache.loaded_at.get());
+    let table = SystemTable::Statistics;
+    let since = cache.loaded_at.get();
     let span = table.span();
     if since == Timestamp::ZERO
         || !txn

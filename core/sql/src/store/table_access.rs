@@ -418,7 +418,8 @@ impl TableAccess {
 
     /// Decodes the first column of an index key.
     pub fn first_key_value(&self, index: &IndexDescriptor, key: &Key) -> Result<Datum, CodecError> {
-        let (first, columns) = (index.columns[0], key.0.get(PREFIX_BYTES..).unwrap_or_default());
+        let first = index.columns[0];
+        let columns = key.0.get(PREFIX_BYTES..).unwrap_or_default();
         decode_key_column(
             &mut KeyReader::new(columns),
             index.key_type(&self.descriptor, first.column),
@@ -428,7 +429,8 @@ impl TableAccess {
 
     /// Returns a row with the values that an entry of a plain index contains. The others are NULL.
     pub fn decode_entry(&self, index: usize, entry: &Found) -> Result<Vec<Datum>, SqlError> {
-        let (table, row_key) = (&self.descriptor, self.row_key_of_entry(&entry.row));
+        let table = &self.descriptor;
+        let row_key = self.row_key_of_entry(&entry.row);
         let mut row = vec![Datum::Null; table.columns.len()];
         for (index, key) in [(&table.indexes[index], &entry.key)]
             .into_iter()

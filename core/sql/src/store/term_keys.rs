@@ -17,7 +17,8 @@ impl TableAccess {
     /// Returns the start of all keys with a term, and their hash.
     fn term_prefix(&self, index_key: (IndexId, usize), term: &Term) -> (Vec<u8>, u16) {
         let (index, key) = index_key;
-        let (mut prefix, head) = (self.prefix(index), Datum::Bytea(term.head.clone().into()));
+        let mut prefix = self.prefix(index);
+        let head = Datum::Bytea(term.head.clone().into());
         prefix.push(key as u8);
         encode_key_column(&mut prefix, &head, false);
         prefix.extend(term.position.to_be_bytes());
@@ -31,14 +32,16 @@ impl TableAccess {
         term: &Term,
         row_key: &Key,
     ) -> Result<IndexEntry, SqlError> {
-        let ((mut key, hash), row) = (self.term_prefix(key, term), row_key.0.slice(PREFIX_BYTES..));
+        let (mut key, hash) = self.term_prefix(key, term);
+        let row = row_key.0.slice(PREFIX_BYTES..);
         key.extend_from_slice(&row);
         Ok(IndexEntry { key: checked(key, "index row")?, hash, row })
     }
 
     /// Returns the entries of the terms from `first` to `last`.
     pub fn term_span(&self, key: (IndexId, usize), first: &Term, last: &Term) -> (Span, Route) {
-        let ((start, hash), (end, _)) = (self.term_prefix(key, first), self.term_prefix(key, last));
+        let (start, hash) = self.term_prefix(key, first);
+        let (end, _) = self.term_prefix(key, last);
         (
             Span { start: start.into(), end: Span::prefix(end.into()).end },
             if first.head == last.head { Route::Hash(hash) } else { Route::All },

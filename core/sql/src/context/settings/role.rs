@@ -91,7 +91,8 @@ impl Settings {
         scope: Scope,
         in_block: bool,
     ) -> Result<(), SqlError> {
-        let (mut roles, is_session) = (self.roles().clone(), !name.eq_ignore_ascii_case("role"));
+        let mut roles = self.roles().clone();
+        let is_session = !name.eq_ignore_ascii_case("role");
         roles.current = Rc::clone(if is_session { &roles.login } else { &roles.session });
         // RESET ROLE returns to the role of the start-up.
         let initial = Rc::clone(&self.initial);
@@ -105,7 +106,7 @@ impl Settings {
             };
             let authority = Authority { catalog, database: 0, role: roles.current.oid };
             if !(if is_session {
-                authority.has(|own| own.oid == wanted.oid)
+                authority.has(|role| role.oid == wanted.oid)
             } else {
                 authority.reaches(wanted.oid, Reach::SetRole)
             }) {

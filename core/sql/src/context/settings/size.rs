@@ -16,14 +16,16 @@ fn own_bytes(values: &Rc<Values>, earlier: &Rc<Values>) -> usize {
     if Rc::ptr_eq(values, earlier) {
         return 0;
     }
-    let own = |value: &Rc<str>, old: Option<&Rc<str>>| {
+    let unshared_bytes = |value: &Rc<str>, old: Option<&Rc<str>>| {
         if old.is_some_and(|old| Rc::ptr_eq(value, old)) { 0 } else { value.len() }
     };
     let known = values.known.iter().zip(&earlier.known).map(|(value, old)| {
-        size_of_val(value) + value.as_ref().map_or(0, |value| own(value, old.as_ref()))
+        size_of_val(value) + value.as_ref().map_or(0, |value| unshared_bytes(value, old.as_ref()))
     });
     let custom = values.custom.iter().map(|(name, value)| {
-        size_of::<(String, Rc<str>)>() + name.len() + own(value, earlier.custom.get(name))
+        size_of::<(String, Rc<str>)>()
+            + name.len()
+            + unshared_bytes(value, earlier.custom.get(name))
     });
     let is_shared = Rc::ptr_eq(&values.security, &earlier.security);
     known.chain(custom).chain((!is_shared).then(|| values.security.size_bytes())).sum()

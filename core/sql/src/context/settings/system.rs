@@ -15,7 +15,9 @@ use shardforge_planner::catalog::snapshot::Catalog;
 impl Values {
     /// Whether the parameter at a position has its value from ALTER SYSTEM.
     pub(super) fn is_of_system(&self, at: usize) -> bool {
-        let is_shared = |value: &Rc<str>| self.of_system.iter().any(|own| Rc::ptr_eq(own, value));
+        let is_shared = |value: &Rc<str>| {
+            self.of_system.iter().any(|system_value| Rc::ptr_eq(system_value, value))
+        };
         self.known[at].as_ref().is_some_and(is_shared)
     }
 }
@@ -23,18 +25,32 @@ impl Values {
 impl Settings {
     /// Takes the defaults of the node.
     pub fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
-        let own = server.borrow();
-        let has_tls = own.key("security.tls_enabled").is_some_and(|key| key.value == "true");
-        let address = own.key("cluster.bind_address").and_then(|key| key.value.rsplit_once(':'));
+        let server_settings = server.borrow();
+        let has_tls =
+            server_settings.key("security.tls_enabled").is_some_and(|key| key.value == "true");
+        let address =
+            server_settings.key("cluster.bind_address").and_then(|key| key.value.rsplit_once(':'));
         let texts = [
             ("listen_addresses", address.map(|(host, _)| host.to_owned())),
             ("port", address.map(|(_, port)| port.to_owned())),
-            ("authentication_timeout", Some(own.login_timeout.as_secs().to_string())),
-            ("statement_timeout", Some(own.statement_timeout.as_millis().to_string())),
-            ("max_prepared_transactions", Some(own.prepared_transactions_max.to_string())),
-            ("log_min_duration_statement", own.slow_statement_ms.map(|ms| ms.to_string())),
-            ("consistency_level", own.allows_stale.then(|| "bounded_staleness".to_owned())),
-            ("max_connections", own.key("sql.max_connections").map(|key| key.value.clone())),
+            ("authentication_timeout", Some(server_settings.login_timeout.as_secs().to_string())),
+            ("statement_timeout", Some(server_settings.statement_timeout.as_millis().to_string())),
+            (
+                "max_prepared_transactions",
+                Some(server_settings.prepared_transactions_max.to_string()),
+            ),
+            (
+                "log_min_duration_statement",
+                server_settings.slow_statement_ms.map(|ms| ms.to_string()),
+            ),
+            (
+                "consistency_level",
+                server_settings.allows_stale.then(|| "bounded_staleness".to_owned()),
+            ),
+            (
+                "max_connections",
+                server_settings.key("sql.max_connections").map(|key| key.value.clone()),
+            ),
             ("ssl", has_tls.then(|| "on".to_owned())),
         ];
         self.store(Scope::Session, |values| {
@@ -60,9 +76,11 @@ impl Settings {
     /// Takes the isolation level of the configuration, or else that of the cluster. The node's own sessions are serializable.
     pub fn use_isolation(&mut self, catalog: &Catalog, is_client: bool) {
         const NAME: &str = "default_transaction_isolation";
-        let is_stored =
-            |own: &&DefaultSetting| own.role == DefaultSetting::CLUSTER && own.name == NAME;
-        let stored = catalog.settings.values().find(is_stored).map(|own| own.value.as_str());
+        let is_stored = |setting: &&DefaultSetting| {
+            setting.role == DefaultSetting::CLUSTER && setting.name == NAME
+        };
+        let stored =
+            catalog.settings.values().find(is_stored).map(|setting| setting.value.as_str());
         let configured = self.now.server.borrow().default_isolation.clone();
         let level =
             configured.as_deref().or(stored).filter(|_| is_client).unwrap_or("serializable");
@@ -75,10 +93,10 @@ impl Settings {
     /// Returns the errors of the values that it has skipped.
     pub fn use_system(&mut self, catalog: &Catalog) -> Vec<SqlError> {
         let mut errors = Vec::new();
-        for own in catalog.settings.values().filter(|own| own.is_of_system()) {
+        for setting in catalog.settings.values().filter(|setting| setting.is_of_system()) {
             // The others are keys of the configuration.
-            let Some(at) = find(&own.name) else { continue };
-            if let Err(error) = self.set_for_system(&own.name, Some(&own.value)) {
+            let Some(at) = find(&setting.name) else { continue };
+            if let Err(error) = self.set_for_system(&setting.name, Some(&setting.value)) {
                 errors.push(error);
                 continue;
             }

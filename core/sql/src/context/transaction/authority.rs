@@ -182,7 +182,8 @@ impl OpenTransaction {
     pub(super) async fn confirm_authority(&self, services: &Services) -> Result<bool, SqlError> {
         self.check_cluster_version(services).await?;
         let Some(used) = self.authority.used.take() else { return Ok(false) };
-        let (first, database) = (used.first.present(), used.database);
+        let first = used.first.present();
+        let database = used.database;
         if used
             .roles
             .iter()

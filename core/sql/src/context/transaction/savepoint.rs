@@ -65,7 +65,8 @@ impl OpenTransaction {
     /// Sets a savepoint within a statement, which may have one that only covers writes. Returns its number, and the
     /// argument for [`Self::release_inner_savepoint`].
     pub fn set_inner_savepoint(&self) -> (usize, usize) {
-        let (number, before) = (self.txn.savepoint_count(), self.savepoints.borrow().len());
+        let number = self.txn.savepoint_count();
+        let before = self.savepoints.borrow().len();
         self.set_savepoint();
         let mut savepoints = self.savepoints.borrow_mut();
         let state = Rc::clone(&savepoints[before]);

@@ -29,7 +29,10 @@ impl OpenTransaction {
             false => !self.txn.use_table(*table, *what),
         };
         // A closed timestamp precedes the schema change, and the wait would need a majority.
-        tables.iter().find(|own| is_closed(own) && !self.txn.is_stale()).map(|(table, _)| *table)
+        tables
+            .iter()
+            .find(|table_use| is_closed(table_use) && !self.txn.is_stale())
+            .map(|(table, _)| *table)
     }
 
     /// Waits for the end of the schema changes of `first`, which [`Self::use_tables`] has returned, and of the other tables.

@@ -40,9 +40,10 @@ fn address(host: &str) -> Datum {
 /// Returns the host (part 0) or the port of one end of the session's connection.
 pub(crate) fn own_address(context: &ExecContext, of_server: bool, part: usize) -> Outcome {
     let clients = context.services.clients.borrow();
-    let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
-    let end = own.map(|own| if of_server { &own.activity.server } else { &own.activity.client });
-    let text = end.map(|own| own.borrow().clone()).unwrap_or_default();
+    let client = clients.get(&context.facts.info.backend_pid.cast_unsigned());
+    let end = client
+        .map(|client| if of_server { &client.activity.server } else { &client.activity.client });
+    let text = end.map(|endpoint| endpoint.borrow().clone()).unwrap_or_default();
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     Ok(if part == 0 { address(host) } else { port.parse().map_or(Datum::Null, Datum::Int4) })
 }
@@ -50,8 +51,8 @@ pub(crate) fn own_address(context: &ExecContext, of_server: bool, part: usize) -
 /// Returns the whole text that the client has sent.
 pub(crate) fn own_query(context: &ExecContext) -> Outcome {
     let clients = context.services.clients.borrow();
-    let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
-    Ok(own.map_or(Datum::Null, |own| Datum::text(&own.activity.query.borrow())))
+    let client = clients.get(&context.facts.info.backend_pid.cast_unsigned());
+    Ok(client.map_or(Datum::Null, |client| Datum::text(&client.activity.query.borrow())))
 }
 
 pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
@@ -143,13 +144,15 @@ pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
             _ => None, // has no locks of its own
         })
         .collect();
-    let (mut rows, all) = (Vec::new(), source.context.services.all_sessions().await);
+    let mut rows = Vec::new();
+    let all = source.context.services.all_sessions().await;
     let mut holders = BTreeMap::new();
     for session in &all {
         let line = |mode: &str, granted: bool| lock_line(source, session, mode, granted);
+        // An open transaction has a lock on its virtual id, and one on each table that it uses.
         if let Some(open) = &session.open {
-            let own = line("ExclusiveLock", true).text("locktype", "virtualxid");
-            rows.push(own.text("virtualxid", &virtual_id(session)).done());
+            let virtual_lock = line("ExclusiveLock", true).text("locktype", "virtualxid");
+            rows.push(virtual_lock.text("virtualxid", &virtual_id(session)).done());
             for &(table, what, is_closed) in &open.tables {
                 let mode = match (what, is_closed) {
                     (TableUse::Read, false) => "AccessShareLock",
@@ -163,9 +166,10 @@ pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
                 let line = line(mode, !waits).text("locktype", "relation");
                 rows.push(line.oid("database", source.database).oid("relation", *oid).done());
             }
+            // A wait for a lock appears as a share lock on the transaction of the first blocker.
             if let Some(since) = open.waits_since {
                 let holder = blockers(session, &all, source.context).await.first().copied();
-                holders.extend(holder.map(|own| (own.process, own)));
+                holders.extend(holder.map(|blocker| (blocker.process, blocker)));
                 let line = of_transaction(line("ShareLock", false), holder);
                 rows.push(line.set("waitstart", moment(since)).done());
             }
@@ -175,6 +179,8 @@ pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
             rows.push(advisory(line(mode, *granted), key).done());
         }
     }
+
+    // Each of these blockers holds an exclusive lock on its own transaction.
     for holder in holders.into_values() {
         rows.push(
             of_transaction(lock_line(source, holder, "ExclusiveLock", true), Some(holder)).done(),
@@ -198,17 +204,18 @@ fn lock_line(source: &Source<'_>, session: &SessionView, mode: &str, granted: bo
 
 /// As in PostgreSQL, a wait for a row is shown as a wait for the transaction of its holder.
 fn of_transaction(line: RowBuilder, holder: Option<&SessionView>) -> RowBuilder {
-    let number = holder.and_then(|own| own.open.as_ref()).map(|open| open.number as u32);
+    let number = holder.and_then(|session| session.open.as_ref()).map(|open| open.number as u32);
     line.text("locktype", "transactionid")
         .set("transactionid", number.map_or(Datum::Null, Datum::Oid))
 }
 
 /// Returns the running builds of the current database. Only the node of a build has the number of its rows.
 pub(crate) fn index_builds(source: &Source<'_>) -> Vec<Row> {
-    let (context, mut rows) = (source.context, Vec::new());
+    let context = source.context;
+    let mut rows = Vec::new();
     for table in source.catalog.present().tables(source.database) {
         for (index, build) in
-            table.indexes.iter().filter_map(|own| Some((own.oid, own.options.build?)))
+            table.indexes.iter().filter_map(|index| Some((index.oid, index.options.build?)))
         {
             let phase = match build.phase {
                 _ if build.attempts.is_abandoned => continue,
@@ -266,12 +273,13 @@ fn with_progress(
     process: u32,
     object: u32,
 ) -> RowBuilder {
-    let (services, authority) =
-        (&source.context.services, source.context.authority(&source.catalog));
+    let services = &source.context.services;
+    let authority = source.context.authority(&source.catalog);
     let may_count = [table.owner, READ_ALL_STATS]
         .into_iter()
         .any(|role| authority.reaches(role, Reach::Privileges));
-    let progress = services.common.sessions.lock().by_process.get(&process).map(|own| own.progress);
+    let progress =
+        services.common.sessions.lock().by_process.get(&process).map(|session| session.progress);
     let Some((running, done)) = progress.filter(|_| may_count) else { return line };
     line.int8("tuples_done", if running == object { done } else { 0 }).int8(
         "tuples_total",

@@ -30,24 +30,25 @@ pub(crate) fn namespaces(source: &Source<'_>) -> Vec<Row> {
 }
 
 pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
-    let line =
-        |database: &std::rc::Rc<shardforge_planner::catalog::descriptor::DatabaseDescriptor>| {
-            let icu = database.collation.as_ref().filter(|own| own.is_icu);
-            icu.into_iter()
-                .fold(source.line(), |line, own| line.text("daticulocale", &own.locales[0]))
-                .oid("oid", database.oid)
-                .text("datname", &database.name)
-                .oid("datdba", database.owner)
-                .int4("encoding", UTF8)
-                .text("datlocprovider", if icu.is_some() { "i" } else { "c" })
-                .bool("datistemplate", database.is_template)
-                .bool("datallowconn", !database.is_closed)
-                .int4("datconnlimit", database.connection_limit.map_or(-1, u32::cast_signed))
-                .oid("dattablespace", 1663)
-                .text("datcollate", database.locales[0].as_deref().unwrap_or("C.UTF-8"))
-                .text("datctype", database.locales[1].as_deref().unwrap_or("C.UTF-8"))
-                .done()
-        };
+    let line = |database: &std::rc::Rc<
+        shardforge_planner::catalog::descriptor::DatabaseDescriptor,
+    >| {
+        let icu = database.collation.as_ref().filter(|collation| collation.is_icu);
+        icu.into_iter()
+            .fold(source.line(), |line, collation| line.text("daticulocale", &collation.locales[0]))
+            .oid("oid", database.oid)
+            .text("datname", &database.name)
+            .oid("datdba", database.owner)
+            .int4("encoding", UTF8)
+            .text("datlocprovider", if icu.is_some() { "i" } else { "c" })
+            .bool("datistemplate", database.is_template)
+            .bool("datallowconn", !database.is_closed)
+            .int4("datconnlimit", database.connection_limit.map_or(-1, u32::cast_signed))
+            .oid("dattablespace", 1663)
+            .text("datcollate", database.locales[0].as_deref().unwrap_or("C.UTF-8"))
+            .text("datctype", database.locales[1].as_deref().unwrap_or("C.UTF-8"))
+            .done()
+    };
     source.catalog.databases().map(line).collect()
 }
 
@@ -92,6 +93,8 @@ pub(crate) fn settings(source: &Source<'_>) -> Vec<Row> {
             .set("sourceline", Datum::Null)
             .done()
     };
+
+    // The keys of the configuration file follow the session's parameters. Only superusers get them.
     let configured = |key: &ConfiguredKey| {
         source
             .line()
@@ -137,7 +140,7 @@ pub fn index_methods(
     catalog: &Catalog,
     database: u32,
 ) -> impl Iterator<Item = (u32, &'static str)> {
-    let has = |name: &str| catalog.extensions(database).any(|own| own.name == name);
+    let has = |name: &str| catalog.extensions(database).any(|extension| extension.name == name);
     let vectors = has("vector").then_some(VECTOR_METHODS).into_iter().flatten();
     ACCESS_METHODS.into_iter().chain(vectors).chain(has("bloom").then_some((15_990, "bloom")))
 }
@@ -154,7 +157,8 @@ const ACCESS_METHODS: [(u32, &str); 6] = [
 /// `pg_db_role_setting`
 pub(crate) fn default_settings(source: &Source<'_>) -> Vec<Row> {
     let line = |all: &[DefaultSetting]| {
-        let values = all.iter().map(|own| Datum::text(&format!("{}={}", own.name, own.value)));
+        let values =
+            all.iter().map(|setting| Datum::text(&format!("{}={}", setting.name, setting.value)));
         source
             .line()
             .oid("setdatabase", all[0].database)
@@ -162,8 +166,9 @@ pub(crate) fn default_settings(source: &Source<'_>) -> Vec<Row> {
             .set("setconfig", Datum::array(DataType::Text, values.collect()))
             .done()
     };
-    let is_shown =
-        |own: &&DefaultSetting| !own.is_of_system() && own.role != DefaultSetting::CLUSTER;
+    let is_shown = |setting: &&DefaultSetting| {
+        !setting.is_of_system() && setting.role != DefaultSetting::CLUSTER
+    };
     let settings: Vec<_> = source.catalog.settings.values().filter(is_shown).cloned().collect();
     settings.chunk_by(|a, b| (a.role, a.database) == (b.role, b.database)).map(line).collect()
 }

@@ -45,10 +45,11 @@ struct DatabaseObjects<'a> {
 impl DatabaseObjects<'_> {
     /// Whether the object of a comment exists in the database, or in all databases.
     fn have(&self, comment: &CommentDescriptor) -> bool {
-        let (catalog, oid) = (self.catalog, comment.object);
+        let catalog = self.catalog;
+        let oid = comment.object;
         let of_relation = catalog.relation_by_oid(oid).map(Relation::database);
         match of_relation.or_else(|| Some(catalog.routine(oid)?.database)) {
-            Some(own) => own == self.database,
+            Some(object_database) => object_database == self.database,
             None if comment.class == large_object::CLASS => oid == self.database,
             None => {
                 SHARED.contains(&comment.class)
@@ -60,15 +61,21 @@ impl DatabaseObjects<'_> {
     }
 
     fn list(&self) -> BTreeSet<u32> {
-        let (catalog, database) = (self.catalog, self.database);
-        let mut all = BTreeSet::from_iter(catalog.schemas(database).map(|own| own.oid));
-        all.extend(catalog.extensions(database).map(|own| own.oid));
-        all.extend(catalog.statistics_objects(database).map(|own| own.1.oid));
-        let protections = catalog.security.protections.values().filter(|own| own.of.0 == database);
-        all.extend(protections.flat_map(|own| &own.policies).map(|own| own.oid));
-        for own in catalog.types(database).map(|own| &own.descriptor) {
-            all.extend([own.definition.oid, own.definition.array_oid]);
-            if let TypeShape::Domain(domain) = &own.shape {
+        let catalog = self.catalog;
+        let database = self.database;
+        let mut all = BTreeSet::from_iter(catalog.schemas(database).map(|schema| schema.oid));
+        all.extend(catalog.extensions(database).map(|extension| extension.oid));
+        all.extend(
+            catalog.statistics_objects(database).map(|table_statistics| table_statistics.1.oid),
+        );
+        let protections =
+            catalog.security.protections.values().filter(|protection| protection.of.0 == database);
+        all.extend(
+            protections.flat_map(|protection| &protection.policies).map(|policy| policy.oid),
+        );
+        for descriptor in catalog.types(database).map(|user_type| &user_type.descriptor) {
+            all.extend([descriptor.definition.oid, descriptor.definition.array_oid]);
+            if let TypeShape::Domain(domain) = &descriptor.shape {
                 all.extend(domain.checks.iter().map(|check| check.oid));
             }
         }
@@ -96,21 +103,23 @@ pub(crate) fn description(
     };
     let public = (object == CommentDescriptor::PUBLIC).then(|| on_public(context, &catalog));
     let found = match &public {
-        Some(own) => own.iter().find(is_it),
+        Some(public_comment) => public_comment.iter().find(is_it),
         None => catalog.comments_on(object).find(is_it),
     };
-    let (database, listed) = (context.facts.database.oid, OnceCell::new());
-    let found =
-        found.filter(|own| DatabaseObjects { catalog: &catalog, database, listed }.have(own));
+    let database = context.facts.database.oid;
+    let listed = OnceCell::new();
+    let found = found
+        .filter(|comment| DatabaseObjects { catalog: &catalog, database, listed }.have(comment));
     Ok(found.map_or(Datum::Null, |comment| Datum::text(&comment.text)))
 }
 
 /// Returns the comment on the first schema `public`. pg_dump expects PostgreSQL's text unless it was changed.
 fn on_public(context: &ExecContext, catalog: &Catalog) -> Option<std::rc::Rc<CommentDescriptor>> {
-    let (object, database) = (CommentDescriptor::PUBLIC, context.facts.database.oid);
-    catalog.schemas(database).find(|own| own.oid == object)?;
+    let object = CommentDescriptor::PUBLIC;
+    let database = context.facts.database.oid;
+    catalog.schemas(database).find(|schema| schema.oid == object)?;
     let stored = catalog.comments_on(object).find(|comment| comment.part == database);
-    let text = stored.map_or("standard public schema", |own| &own.text).to_owned();
+    let text = stored.map_or("standard public schema", |comment| &comment.text).to_owned();
     let class = views::view("pg_catalog", "pg_namespace")?.oid;
     (!text.is_empty()).then(|| CommentDescriptor { class, object, part: 0, text, author: 0 }.into())
 }
@@ -122,7 +131,7 @@ pub(crate) fn descriptions(source: &Source<'_>) -> Vec<Row> {
     let comments = source
         .catalog
         .comments()
-        .filter(|own| own.object != CommentDescriptor::PUBLIC)
+        .filter(|comment| comment.object != CommentDescriptor::PUBLIC)
         .chain(&public);
     let line = |comment: &std::rc::Rc<CommentDescriptor>| {
         let line = source
@@ -138,7 +147,8 @@ pub(crate) fn descriptions(source: &Source<'_>) -> Vec<Row> {
             false => line.int4("objsubid", comment.part as i32).done(),
         }
     };
-    let (catalog, database) = (&*source.catalog, source.database);
+    let catalog = &*source.catalog;
+    let database = source.database;
     let objects = DatabaseObjects { catalog, database, listed: OnceCell::new() };
     let is_wanted = |comment: &&std::rc::Rc<CommentDescriptor>| {
         SHARED.contains(&comment.class) == wants_shared

@@ -35,10 +35,12 @@ pub(crate) fn tables(source: &Source<'_>) -> Vec<Row> {
 
         if !table.indexes.is_empty() {
             let all = || table.indexes.iter().map(|index| known.scans(index.oid));
-            let (scans, rows) = (all().map(|it| it.scans.get()), all().map(|it| it.rows.get()));
+            let scans = all().map(|counters| counters.scans.get());
+            let rows = all().map(|counters| counters.rows.get());
             line = counted(line, [("idx_scan", scans.sum()), ("idx_tup_fetch", rows.sum())]);
         }
-        let (full, changes) = (known.scans(table.oid), known.changes(table.oid));
+        let full = known.scans(table.oid);
+        let changes = known.changes(table.oid);
         let counts = [
             ("seq_scan", full.scans.get()),
             ("seq_tup_read", full.rows.get()),
@@ -83,8 +85,9 @@ pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let line = named(source, table).oid("indexrelid", index.oid);
         let line = line.text("indexrelname", &index.name);
 
-        let own = source.context.services.common.statistics.scans(index.oid);
-        let (scans, rows) = (own.scans.get(), own.rows.get());
+        let counters = source.context.services.common.statistics.scans(index.oid);
+        let scans = counters.scans.get();
+        let rows = counters.rows.get();
         counted(line, [("idx_scan", scans), ("idx_tup_read", rows), ("idx_tup_fetch", rows)]).done()
     };
     each_index(source).map(line).collect()

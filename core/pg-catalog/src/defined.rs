@@ -9,9 +9,9 @@ use shardforge_value::functions::FunctionId;
 
 /// Returns the rows of the routines of a kind.
 pub(crate) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
-    let all = source.catalog.routines(source.database).filter(|own| own.kind() == kind);
-    all.filter_map(|own| {
-        Some(match &own.form {
+    let all = source.catalog.routines(source.database).filter(|routine| routine.kind() == kind);
+    all.filter_map(|routine| {
+        Some(match &routine.form {
             RoutineForm::Code
             | RoutineForm::Constructor
             | RoutineForm::Collation(_)
@@ -24,23 +24,23 @@ pub(crate) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
                     if clauses.is_hypothetical { "h" } else { clauses.direct.map_or("n", |_| "o") };
                 let line = source
                     .line()
-                    .oid("aggfnoid", own.oid)
+                    .oid("aggfnoid", routine.oid)
                     .text("aggkind", kind)
                     .int2("aggnumdirectargs", clauses.direct.unwrap_or(0))
                     .oid("aggsortop", clauses.sort_operator.unwrap_or(0))
                     .text("aggmfinalmodify", if kind == "n" { "r" } else { "w" });
-                moving.iter().fold(steps(line, "agg", "combinefn", plain), |line, own| {
-                    steps(line, "aggm", "invtransfn", own)
+                moving.iter().fold(steps(line, "agg", "combinefn", plain), |line, moving_steps| {
+                    steps(line, "aggm", "invtransfn", moving_steps)
                 })
             }
             RoutineForm::Operator(function, hints) => {
-                operator(source, own, hints).oid("oprcode", *function)
+                operator(source, routine, hints).oid("oprcode", *function)
             }
             RoutineForm::Cast(function, context) => source
                 .line()
-                .oid("oid", own.oid)
-                .oid("castsource", own.declared_oids().next()?)
-                .oid("casttarget", own.declared_oids().last()?)
+                .oid("oid", routine.oid)
+                .oid("castsource", routine.declared_oids().next()?)
+                .oid("casttarget", routine.declared_oids().last()?)
                 .oid("castfunc", function.filter(|oid| *oid != FunctionId::RELABEL.0).unwrap_or(0))
                 .text("castcontext", ["i", "a", "e"][*context as usize])
                 .text(
@@ -54,23 +54,34 @@ pub(crate) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
     .collect()
 }
 
-fn steps(line: RowBuilder, prefix: &str, shortcut: &str, own: &AggregateSteps) -> RowBuilder {
+fn steps(
+    line: RowBuilder,
+    prefix: &str,
+    shortcut: &str,
+    aggregate_steps: &AggregateSteps,
+) -> RowBuilder {
     let column = |name: &str| format!("{prefix}{name}");
-    line.oid(&column("transfn"), own.transition)
-        .oid(&column("finalfn"), own.finish.unwrap_or(0))
-        .oid(&column(shortcut), own.shortcut.unwrap_or(0))
-        .bool(&column("finalextra"), own.has_extra)
-        .text(&column("finalmodify"), &own.hints.0.to_string())
-        .oid(&column("transtype"), own.clauses.state_domain.unwrap_or(own.state))
-        .int4(&column("transspace"), own.hints.1)
-        .set(&column("initval"), own.initial.as_deref().map_or(Datum::Null, Datum::text))
+    line.oid(&column("transfn"), aggregate_steps.transition)
+        .oid(&column("finalfn"), aggregate_steps.finish.unwrap_or(0))
+        .oid(&column(shortcut), aggregate_steps.shortcut.unwrap_or(0))
+        .bool(&column("finalextra"), aggregate_steps.has_extra)
+        .text(&column("finalmodify"), &aggregate_steps.hints.0.to_string())
+        .oid(
+            &column("transtype"),
+            aggregate_steps.clauses.state_domain.unwrap_or(aggregate_steps.state),
+        )
+        .int4(&column("transspace"), aggregate_steps.hints.1)
+        .set(
+            &column("initval"),
+            aggregate_steps.initial.as_deref().map_or(Datum::Null, Datum::text),
+        )
 }
 
-fn operator(source: &Source<'_>, own: &RoutineDescriptor, hints: &OperatorHints) -> RowBuilder {
-    let operands = |own: &RoutineDescriptor| {
-        own.declared_oids().fold([0, 0], |[_, left], right| [left, right])
+fn operator(source: &Source<'_>, routine: &RoutineDescriptor, hints: &OperatorHints) -> RowBuilder {
+    let operands = |descriptor: &RoutineDescriptor| {
+        descriptor.declared_oids().fold([0, 0], |[_, left], right| [left, right])
     };
-    let [left, right] = operands(own);
+    let [left, right] = operands(routine);
     let related = |at: usize, types: [u32; 2]| {
         let mut all = source.catalog.operators(source.database);
         all.find(|other| {
@@ -80,16 +91,16 @@ fn operator(source: &Source<'_>, own: &RoutineDescriptor, hints: &OperatorHints)
     };
     source
         .line()
-        .oid("oid", own.oid)
-        .text("oprname", &own.name)
-        .oid("oprnamespace", source.namespace(&own.schema))
-        .oid("oprowner", own.owner)
+        .oid("oid", routine.oid)
+        .text("oprname", &routine.name)
+        .oid("oprnamespace", source.namespace(&routine.schema))
+        .oid("oprowner", routine.owner)
         .text("oprkind", if left == 0 { "l" } else { "b" })
         .bool("oprcanhash", hints.joins[0])
         .bool("oprcanmerge", hints.joins[1])
         .oid("oprleft", left)
         .oid("oprright", right)
-        .oid("oprresult", own.domain.unwrap_or(own.returns.oid()))
+        .oid("oprresult", routine.domain.unwrap_or(routine.returns.oid()))
         .oid("oprcom", related(0, [right, left]))
         .oid("oprnegate", related(1, [left, right]))
         .oid("oprrest", hints.estimators[0])

@@ -37,14 +37,15 @@ pub(crate) fn index(
     let schema =
         if qualified { format!("{}.", shown_schema(&table.schema)) } else { String::new() };
     let only = if table.routing().is_some() { "ONLY " } else { "" };
-    let (unique, options) = (if index.is_key() { "UNIQUE " } else { "" }, &index.options);
-    let element = |(at, own): (usize, &IndexColumn)| {
+    let unique = if index.is_key() { "UNIQUE " } else { "" };
+    let options = &index.options;
+    let element = |(at, index_column): (usize, &IndexColumn)| {
         format!(
             "{}{}{}{}",
-            key(context, table, index, own, pretty),
+            key(context, table, index, index_column, pretty),
             super::tuning::collate_clause(context, index, at),
             class_clause(context, table, index, at),
-            order(own)
+            order(index_column)
         )
     };
     let keys = index.columns.iter().enumerate().map(element).collect::<Vec<_>>().join(", ");
@@ -53,11 +54,9 @@ pub(crate) fn index(
         .as_ref()
         .map(|text| format!(" WHERE {}", over_table(context, table, text, pretty)))
         .unwrap_or_default();
-    let (name, on, method) = (
-        identifier(&index.name),
-        identifier(&table.name),
-        options.method.as_deref().unwrap_or("btree"),
-    );
+    let name = identifier(&index.name);
+    let on = identifier(&table.name);
+    let method = options.method.as_deref().unwrap_or("btree");
     format!(
         "CREATE {unique}INDEX {name} ON {only}{schema}{on} USING {method} ({keys}){}{}{}{predicate}",
         included(table, options),
@@ -88,16 +87,20 @@ pub fn key(
     key: &IndexColumn,
     pretty: bool,
 ) -> String {
-    let place = index.columns.iter().position(|own| own.column == key.column).unwrap_or(0);
+    let place = index
+        .columns
+        .iter()
+        .position(|index_column| index_column.column == key.column)
+        .unwrap_or(0);
     let key = IndexColumn { column: index.declared_at(table, place), ..*key };
     let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, &key) };
     let stored = &index.options.expressions[usize::from(at)].0;
     // A COLLATE around the whole expression follows the key, unless the key has one of its own.
     let collated = || {
-        let own = stored
+        let printed_key = stored
             .names_collation()
             .then(|| printed(context, (stored, StoredKind::Key(table)), pretty));
-        let (operand, collation) = own??.collated?;
+        let (operand, collation) = printed_key??.collated?;
         let text = as_key(operand);
         match index.options.tuning.collations.contains_key(&place) {
             true => Some(text),
@@ -130,12 +133,12 @@ pub(crate) fn over_table(
 
 fn printed(
     context: &ExecContext,
-    own: (&StoredSql, StoredKind<'_>),
+    expression: (&StoredSql, StoredKind<'_>),
     pretty: bool,
 ) -> Option<PrintedExpression> {
     let catalog = context.catalog().ok()?;
     let spelling = spelling(context, &catalog);
-    printed_expression(own, pretty, spelling, Definer::new(&spelling.scope, context))
+    printed_expression(expression, pretty, spelling, Definer::new(&spelling.scope, context))
 }
 
 /// Returns the default of a column, a domain or a parameter with a type.
@@ -150,12 +153,12 @@ pub(crate) fn value(
     } else {
         StoredKind::Default(ty, "")
     };
-    printed(context, (stored, kind), pretty).map(|own| own.text).unwrap_or_else(|| {
-        match context.catalog() {
+    printed(context, (stored, kind), pretty).map(|expression| expression.text).unwrap_or_else(
+        || match context.catalog() {
             Ok(catalog) => spelling(context, &catalog).value(stored),
             Err(_) => stored.text.clone(),
-        }
-    })
+        },
+    )
 }
 
 /// Prints an expression. Returns its text with the present names if that is not possible.
@@ -168,10 +171,13 @@ fn of_kind(
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.over(table) };
     let spelling = spelling(context, &catalog);
-    printed(context, (stored, kind), pretty).map(|own| own.text).unwrap_or_else(|| {
-        let members = MemberUses::of_expression(stored, kind, &spelling.scope);
-        spelling.shown(stored, &members, &BTreeMap::new(), |name| stored.column_name(name, table))
-    })
+    printed(context, (stored, kind), pretty).map(|expression| expression.text).unwrap_or_else(
+        || {
+            let members = MemberUses::of_expression(stored, kind, &spelling.scope);
+            spelling
+                .shown(stored, &members, &BTreeMap::new(), |name| stored.column_name(name, table))
+        },
+    )
 }
 
 /// Returns the WHEN of a trigger.
@@ -185,7 +191,7 @@ pub(crate) fn trigger_condition(
     let spelling = spelling(context, &catalog);
     let kind = catalog.table_or_view(table.oid).map(StoredKind::Trigger);
     kind.and_then(|kind| printed(context, (stored, kind), pretty))
-        .map(|own| own.text)
+        .map(|expression| expression.text)
         .unwrap_or_else(|| {
             let members = kind.map(|kind| MemberUses::of_expression(stored, kind, &spelling.scope));
             spelling.shown(stored, &members.unwrap_or_default(), &BTreeMap::new(), |name| {
@@ -221,17 +227,19 @@ pub(crate) fn constraint(
         Some(false) => " DEFERRABLE",
         Some(true) => " DEFERRABLE INITIALLY DEFERRED",
     };
+
+    // An index with operators belongs to an exclusion constraint.
     if !options.operators.is_empty() {
         let keys: Vec<_> = index
             .columns
             .iter()
             .zip(&options.operators)
             .enumerate()
-            .map(|(at, (own, operator))| {
+            .map(|(at, (index_column, operator))| {
                 let collate = super::tuning::collate_clause(context, index, at)
                     + &class_clause(context, table, index, at)
-                    + order(own);
-                let ty = index.key_type(table, own.column);
+                    + order(index_column);
+                let ty = index.key_type(table, index_column.column);
                 let qualified =
                     context.catalog().ok().filter(|_| ty.element().is_none()).and_then(|catalog| {
                         let of = |ty: &DataType| {
@@ -245,7 +253,10 @@ pub(crate) fn constraint(
                         is_hidden.then(|| format!("OPERATOR(pg_catalog.{operator})")).or(of(ty))
                     });
                 let operator = qualified.as_ref().unwrap_or(operator);
-                format!("{}{collate} WITH {operator}", key(context, table, index, own, pretty))
+                format!(
+                    "{}{collate} WITH {operator}",
+                    key(context, table, index, index_column, pretty)
+                )
             })
             .collect();
         let predicate = options
@@ -260,6 +271,8 @@ pub(crate) fn constraint(
             included(table, options) + &super::tuning::with_clause(index)
         );
     }
+
+    // Any other index belongs to a primary key or a unique constraint.
     let columns: Vec<_> = index.columns.iter().map(|key| column(table, key)).collect();
     let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
     format!(
@@ -296,7 +309,8 @@ pub(crate) fn view(
     if !shardforge_planner::bind::renames_columns(view, &super::scope(context, catalog)) {
         return format!(" {query};");
     }
-    let names = Vec::from_iter(view.columns.iter().map(|own| identifier(&own.name))).join(", ");
+    let names =
+        Vec::from_iter(view.columns.iter().map(|column| identifier(&column.name))).join(", ");
     format!(" SELECT * FROM ({query}) {}({names});", identifier(&view.name))
 }
 
@@ -314,22 +328,24 @@ pub(crate) fn policy_condition(
         return text;
     }
     let mut tables = tables_of(context, catalog, view);
-    tables.values_mut().take(1).for_each(|(_, own)| own.clear());
+    tables.values_mut().take(1).for_each(|(_, table_text)| table_text.clear());
     let column = |name: &ObjectName| {
-        let own = view.query.column_name(name, table)?;
+        let column_name = view.query.column_name(name, table)?;
         let is_whole = view.query.resolved.columns.get(&name.position()) == Some(&None);
         // In a subquery a new name alone could be that of another table's column.
-        let is_clear = view.tables.len() == 1 || own == identifier(&name.name().text);
+        let is_clear = view.tables.len() == 1 || column_name == identifier(&name.name().text);
         Some(match is_whole || is_clear && name.schema().is_none() {
-            true => own,
-            false => format!("{}.{own}", identifier(&table.name)),
+            true => column_name,
+            false => format!("{}.{column_name}", identifier(&table.name)),
         })
     };
     let members = MemberUses::of_view(view, &names);
     let query = spelling(context, catalog).shown(&view.query, &members, &tables, column);
     let text = query.split_once("WHERE ").unwrap_or_default().1;
     // The query has added parentheses. A condition from a dump has its own.
-    let is_enclosed = |own: &&str| inside(own).is_some_and(|own| parse_expression(own).is_ok());
+    let is_enclosed = |condition: &&str| {
+        inside(condition).is_some_and(|inner_text| parse_expression(inner_text).is_ok())
+    };
     inside(text).filter(is_enclosed).unwrap_or(text).to_owned()
 }
 
@@ -339,8 +355,10 @@ fn inside(text: &str) -> Option<&str> {
 
 /// Returns the body of a routine, or `None` if it is a string.
 pub(crate) fn body(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> {
-    let (mut body, catalog) = (routine.standard_body()?, context.catalog().ok()?);
-    let (names, shared) = (WithSystemViews(scope(context, &catalog)), Rc::new(routine.clone()));
+    let mut body = routine.standard_body()?;
+    let catalog = context.catalog().ok()?;
+    let names = WithSystemViews(scope(context, &catalog));
+    let shared = Rc::new(routine.clone());
     if let Some(text) =
         printed_body(&shared, spelling(context, &catalog), Definer::new(&names, context))
     {
@@ -359,15 +377,22 @@ fn changed_parts(
     catalog: &Catalog,
     routine: &RoutineDescriptor,
 ) -> Option<BTreeMap<u32, (usize, String)>> {
-    let (resolved, text) = (routine.resolved.as_ref()?, &routine.options.body);
+    let resolved = routine.resolved.as_ref()?;
+    let text = &routine.options.body;
     let all =
         body_references(&Rc::new(routine.clone()), &WithSystemViews(scope(context, catalog)))?;
+
+    // Check whether the columns of the row sources have changed since the body was resolved.
     let mut is_changed =
         catalog.row_sources(routine).into_iter().any(|oid| match resolved.former_columns(oid) {
             None => !resolved.field_names(oid).is_empty(),
             former => former != catalog.columns_by_id(oid),
         });
-    let (uses, mut named, mut parts) = (Vec::from_iter(all.columns), Vec::new(), BTreeMap::new());
+    let uses = Vec::from_iter(all.columns);
+    let mut named = Vec::new();
+    let mut parts = BTreeMap::new();
+
+    // Tables get their present names. A renamed target keeps its former name as an alias.
     for (mention, table) in all.tables {
         let Some(relation) = catalog.relation_by_oid(table.oid) else { continue };
         is_changed |= relation.name() != mention.name.name().text;
@@ -378,7 +403,7 @@ fn changed_parts(
     }
     for (name, oid) in all.targets {
         let Some(relation) =
-            catalog.relation_by_oid(oid).filter(|own| own.name() != name.name().text)
+            catalog.relation_by_oid(oid).filter(|relation| relation.name() != name.name().text)
         else {
             continue;
         };
@@ -390,19 +415,24 @@ fn changed_parts(
         named.push((TableMention { name, alias: None }, new));
         is_changed = true;
     }
+
+    // The star of `(row).*` is replaced by its fields.
     let stars = BTreeMap::from_iter(
         (1u32..)
             .zip(text.char_indices())
-            .filter(|own| own.1.1 == '*')
+            .filter(|numbered_char| numbered_char.1.1 == '*')
             .map(|(position, (at, _))| (position, at + 1)),
     );
-    for (position, fields) in all.fields.into_iter().filter(|own| !own.1.is_empty()) {
+    for (position, fields) in all.fields.into_iter().filter(|star_fields| !star_fields.1.is_empty())
+    {
         parts.extend(
             stars.range(position..).next().map(|(star, end)| (*star, (*end, fields.join("\0")))),
         );
     }
+
+    // Add the names and stars whose former meaning no alias can keep.
     for (position, (name, new)) in all.spellings {
-        is_changed |= name.as_ref().is_some_and(|own| 2 < own.parts.len());
+        is_changed |= name.as_ref().is_some_and(|object_name| 2 < object_name.parts.len());
         match name {
             Some(name) => named.push((TableMention { name, alias: None }, new)),
             None => {
@@ -410,9 +440,13 @@ fn changed_parts(
             }
         }
     }
+
+    // Find where each mention ends in the text.
     let (mentions, texts): (Vec<_>, Vec<_>) = named.into_iter().unzip();
     let ends = table_ends(text, &mentions).ok()?;
-    parts.extend(mentions.iter().map(|own| own.name.position()).zip(ends.into_iter().zip(texts)));
+    parts.extend(
+        mentions.iter().map(|mention| mention.name.position()).zip(ends.into_iter().zip(texts)),
+    );
     is_changed.then_some(parts)
 }
 
@@ -449,17 +483,19 @@ fn aliased(
     uses: &[ViewUse],
 ) -> String {
     let present: Vec<(u16, &str)> = match relation {
-        Relation::Table(own) => own.columns.iter().map(|c| (c.id, c.name.as_str())).collect(),
-        Relation::View(own) => (0..).zip(own.columns.iter().map(|c| c.name.as_str())).collect(),
+        Relation::Table(descriptor) => {
+            descriptor.columns.iter().map(|c| (c.id, c.name.as_str())).collect()
+        }
+        Relation::View(view) => (0..).zip(view.columns.iter().map(|c| c.name.as_str())).collect(),
         Relation::Index(..) | Relation::Sequence(_) => Vec::new(),
     };
     // New columns follow the former ones.
     let pair = |(id, now): &(u16, &str)| {
-        let at = table.columns.binary_search_by_key(id, |(own, _)| *own).ok()?;
+        let at = table.columns.binary_search_by_key(id, |(column_id, _)| *column_id).ok()?;
         Some((identifier(now), identifier(&table.columns[at].1)))
     };
-    let (pairs, alias): (Vec<_>, _) =
-        (present.iter().map_while(pair).collect(), identifier(&table.name));
+    let pairs: Vec<_> = present.iter().map_while(pair).collect();
+    let alias = identifier(&table.name);
     let is_used = |(id, _): &(u16, String)| {
         matches!(relation, Relation::View(_))
             || uses.contains(&ViewUse { oid: table.oid, column: Some(*id) })
@@ -489,7 +525,8 @@ fn aliased(
 
 /// Whether a new column could change the meaning of a query: the query contains its name, or a NATURAL JOIN.
 fn may_capture(query: &str, column: &str) -> bool {
-    let (query, column) = (query.to_lowercase(), column.to_lowercase());
+    let query = query.to_lowercase();
+    let column = column.to_lowercase();
     let is_letter = |c: char| c.is_alphanumeric() || c == '_';
     !column.chars().all(is_letter)
         || query.split(|c| !is_letter(c)).any(|word| word == column || word == "natural")
@@ -535,10 +572,13 @@ pub(crate) fn class_clause(
     at: usize,
 ) -> String {
     let Some(Some(name)) = index.options.classes.get(at) else { return String::new() };
-    let parameters =
-        index.options.class_parameters.get(&at).map(|own| super::tuning::enclosed(own));
+    let parameters = index
+        .options
+        .class_parameters
+        .get(&at)
+        .map(|parameters| super::tuning::enclosed(parameters));
     let ty = index.key_type(table, index.declared_at(table, at));
-    if parameters.is_none() && index.class(table, at).is_some_and(|own| own.is_default_of(ty)) {
+    if parameters.is_none() && index.class(table, at).is_some_and(|class| class.is_default_of(ty)) {
         return String::new();
     }
     let shown = context.catalog().map_or_else(

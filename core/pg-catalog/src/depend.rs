@@ -57,34 +57,42 @@ struct Edges<'a> {
 }
 
 pub(crate) fn dependencies(source: &Source<'_>) -> Vec<Row> {
-    let (catalog, database) = (&source.catalog, source.database);
+    let catalog = &source.catalog;
+    let database = source.database;
     let mut edges = Edges { source, all: BTreeSet::new() };
-    catalog.types(database).for_each(|own| edges.of_type(&own.descriptor, &own.ty));
+
+    // Collect the edges of each kind of object. The letters are PostgreSQL's values of `deptype`:
+    // n is normal, a automatic, i internal, e a member of an extension, and x DEPENDS ON EXTENSION.
+    catalog
+        .types(database)
+        .for_each(|user_type| edges.of_type(&user_type.descriptor, &user_type.ty));
     for routine in catalog.routines(database) {
-        let own = (routine.form.class(), routine.oid, 0);
-        edges.uses(own, routine.uses());
+        let address = (routine.form.class(), routine.oid, 0);
+        edges.uses(address, routine.uses());
         if routine.kind() != "cast" {
-            edges.in_schema(own, &routine.schema);
+            edges.in_schema(address, &routine.schema);
         }
         if routine.options.is_plpgsql {
-            edges.add(own, (LANGUAGE, PLPGSQL, 0), "n");
+            edges.add(address, (LANGUAGE, PLPGSQL, 0), "n");
         }
         if catalog.range_of_part(routine.oid).is_some() {
-            edges.add(own, (TYPE, routine.returns.oid(), 0), "i");
+            edges.add(address, (TYPE, routine.returns.oid(), 0), "i");
         }
     }
-    catalog.relations(database).for_each(|own| edges.of_relation(own));
-    catalog.queries(database).for_each(|own| edges.of_rule(own));
-    for own in catalog.security.protections.values().filter(|own| own.of.0 == database) {
-        for policy in &own.policies {
-            edges.add((POLICY, policy.oid, 0), (RELATION, own.of.1, 0), "a");
+    catalog.relations(database).for_each(|relation| edges.of_relation(relation));
+    catalog.queries(database).for_each(|view| edges.of_rule(view));
+    for protection in
+        catalog.security.protections.values().filter(|protection| protection.of.0 == database)
+    {
+        for policy in &protection.policies {
+            edges.add((POLICY, policy.oid, 0), (RELATION, protection.of.1, 0), "a");
             policy.views().for_each(|view| edges.of_query((POLICY, policy.oid, 0), view));
         }
     }
     for extension in catalog.extensions(database) {
         edges.in_schema((EXTENSION, extension.oid, 0), &extension.schema);
         for oid in extension.dependents.iter().copied() {
-            let routine = catalog.routine(oid).map(|own| own.form.class());
+            let routine = catalog.routine(oid).map(|routine| routine.form.class());
             let trigger = catalog.table_of_part(database, oid).map(|_| TRIGGER);
             if let Some(class) =
                 routine.or(trigger).or(catalog.relation_by_oid(oid).map(|_| RELATION))
@@ -93,7 +101,7 @@ pub(crate) fn dependencies(source: &Source<'_>) -> Vec<Row> {
             }
         }
         for oid in extension.members.iter().copied() {
-            let is_schema = catalog.schemas(database).any(|own| own.oid == oid);
+            let is_schema = catalog.schemas(database).any(|schema| schema.oid == oid);
             let class = if is_schema { SCHEMA } else { edges.class_of(oid) };
             edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
         }
@@ -117,37 +125,51 @@ impl Edges<'_> {
     }
 
     fn of_built_in_members(&mut self) {
-        let (catalog, database) = (&self.source.catalog, self.source.database);
+        let catalog = &self.source.catalog;
+        let database = self.source.database;
         let scope = super::scope(self.source.context, catalog);
-        for own in TYPES.iter().filter(|own| scope.extension_schema(own.oid).is_some()) {
-            let array = DataType::array_of(DataType::compound(own.oid)).oid();
-            self.add((TYPE, array, 0), (TYPE, own.oid, 0), "i");
+
+        // The array type of an extension's type depends internally on that type.
+        for built_in_type in
+            TYPES.iter().filter(|built_in_type| scope.extension_schema(built_in_type.oid).is_some())
+        {
+            let array = DataType::array_of(DataType::compound(built_in_type.oid)).oid();
+            self.add((TYPE, array, 0), (TYPE, built_in_type.oid, 0), "i");
         }
+
+        // Skip the list of all built-in objects if the query selects no extension.
         let extensions = Vec::from_iter(
-            catalog.extensions(database).filter(|own| self.source.wants("refobjid", own.oid)),
+            catalog
+                .extensions(database)
+                .filter(|extension| self.source.wants("refobjid", extension.oid)),
         );
         if extensions.is_empty() {
             return;
         }
         let classes =
-            OperatorClass::all().flat_map(|own| [(CLASS, own.oid), (FAMILY, own.family.0)]);
+            OperatorClass::all().flat_map(|class| [(CLASS, class.oid), (FAMILY, class.family.0)]);
         let dictionaries = TextDictionary::built_in()
-            .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]);
+            .flat_map(|dictionary| [(DICTIONARY, dictionary.oid), (TEMPLATE, dictionary.template)]);
         let casts = super::fixed::built_in_casts(scope);
         // The third number is the OID that decides the extension.
         let all = (TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(classes).chain(dictionaries))
-            .chain(super::index_methods(catalog, database).map(|own| (METHOD, own.0)))
+            .chain(super::index_methods(catalog, database).map(|method| (METHOD, method.0)))
             .chain(
-                functions::all().iter().filter(|own| !own.internal).map(|own| (FUNCTION, own.oid)),
+                functions::all()
+                    .iter()
+                    .filter(|function| !function.internal)
+                    .map(|function| (FUNCTION, function.oid)),
             )
             .map(|(class, oid)| (class, oid, oid))
-            .chain(OPERATORS.iter().map(|own| (OPERATOR, own.oid, own.function.oid)))
+            .chain(OPERATORS.iter().map(|operator| (OPERATOR, operator.oid, operator.function.oid)))
             .chain(casts.map(|(oid, (from, to, _))| (CAST, oid, *from.max(to))));
+
+        // Each object of a selected extension is a member of it.
         for (class, oid, member) in all {
-            if let Some(own) =
-                extension_of(member).and_then(|name| extensions.iter().find(|own| own.name == name))
+            if let Some(extension) = extension_of(member)
+                .and_then(|name| extensions.iter().find(|extension| extension.name == name))
             {
-                self.add((class, oid, 0), (EXTENSION, own.oid, 0), "e");
+                self.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
             }
         }
     }
@@ -174,7 +196,7 @@ impl Edges<'_> {
         let catalog = &self.source.catalog;
         let index = catalog.relation_by_oid(oid).and_then(Relation::index);
         match (catalog.routine(oid), catalog.type_by_oid(oid)) {
-            (Some(own), _) => own.form.class(),
+            (Some(routine), _) => routine.form.class(),
             (_, Some(_)) => TYPE,
             (None, None) if index.is_some_and(|index| index.constraint) => CONSTRAINT,
             (None, None) => RELATION,
@@ -182,26 +204,29 @@ impl Edges<'_> {
     }
 
     fn of_type(&mut self, ty: &TypeDescriptor, values: &DataType) {
-        let own = (TYPE, ty.definition.oid, 0);
-        self.in_schema(own, &ty.definition.schema);
-        self.add((TYPE, ty.definition.array_oid, 0), own, "i");
-        match self.source.catalog.range_of_part(own.1) {
-            Some(range) => self.add(own, (TYPE, range, 0), "i"),
-            None => self.uses(own, ty.uses()),
+        let address = (TYPE, ty.definition.oid, 0);
+        self.in_schema(address, &ty.definition.schema);
+        self.add((TYPE, ty.definition.array_oid, 0), address, "i");
+        match self.source.catalog.range_of_part(address.1) {
+            Some(range) => self.add(address, (TYPE, range, 0), "i"),
+            None => self.uses(address, ty.uses()),
         }
         if let (TypeShape::Composite(_), DataType::Row(row)) = (&ty.shape, values) {
             for (id, (at, field)) in (0..).zip(row.types().enumerate()) {
                 let collation = self.source.catalog.field_collation(row, at);
-                self.of_column(column(own.1, id), field, row.rules_at(at), collation);
+                self.of_column(column(address.1, id), field, row.rules_at(at), collation);
             }
         }
         if let TypeShape::Domain(domain) = &ty.shape {
-            domain.checks.iter().for_each(|check| self.add((CONSTRAINT, check.oid, 0), own, "a"));
+            domain
+                .checks
+                .iter()
+                .for_each(|check| self.add((CONSTRAINT, check.oid, 0), address, "a"));
         }
     }
 
     fn of_relation(&mut self, relation: &Relation) {
-        let own = (RELATION, relation.oid(), 0);
+        let address = (RELATION, relation.oid(), 0);
         match relation {
             Relation::Index(table, at) => return self.of_index(table, &table.indexes[*at]),
             Relation::Sequence(sequence) => self.of_sequence(sequence),
@@ -214,7 +239,7 @@ impl Edges<'_> {
                 }
             }
         }
-        self.in_schema(own, relation.schema());
+        self.in_schema(address, relation.schema());
     }
 
     /// A relation and its row type have one OID. No row connects them, because many queries of tools ignore the classes.
@@ -231,9 +256,9 @@ impl Edges<'_> {
             return;
         }
         let rules = super::types::view_rules(self.source, view);
-        for (id, (it, rules)) in (0..).zip(view.columns.iter().zip(&*rules)) {
+        for (id, (view_column, rules)) in (0..).zip(view.columns.iter().zip(&*rules)) {
             let collation = view.settings.collations.get(&usize::from(id)).copied();
-            self.of_column(column(view.oid, id), &it.ty, *rules, collation);
+            self.of_column(column(view.oid, id), &view_column.ty, *rules, collation);
         }
     }
 
@@ -247,8 +272,8 @@ impl Edges<'_> {
     ) {
         let oid = super::types::declared(ty, rules).0;
         match rules.domain.or(ty.user_oid()) {
-            Some(own) if self.source.catalog.relation_by_oid(own).is_some() => {
-                self.uses(user, [own])
+            Some(type_oid) if self.source.catalog.relation_by_oid(type_oid).is_some() => {
+                self.uses(user, [type_oid])
             }
             None if extension_of(oid).is_none() => {}
             _ => self.add(user, (TYPE, oid, 0), "n"),
@@ -258,29 +283,46 @@ impl Edges<'_> {
 
     fn of_sequence(&mut self, sequence: &SequenceDescriptor) {
         let Some((table, id)) = sequence.owned_by else { return };
-        let generated =
-            self.source.catalog.table_by_oid(table).and_then(|own| own.column_by_id(id)?.generated);
+        let generated = self
+            .source
+            .catalog
+            .table_by_oid(table)
+            .and_then(|descriptor| descriptor.column_by_id(id)?.generated);
         self.add((RELATION, sequence.oid, 0), column(table, id), generated.map_or("a", |_| "i"));
     }
 
     fn of_table(&mut self, table: &TableDescriptor) {
-        let (oid, own) = (table.oid, (RELATION, table.oid, 0));
+        let oid = table.oid;
+        let address = (RELATION, table.oid, 0);
+
+        // The table depends on its parents and its type, and each column on its own type and collation.
         self.of_row_type(oid);
-        self.uses(own, table.inheritance.parents.iter().copied().chain(table.of_type));
+        self.uses(address, table.inheritance.parents.iter().copied().chain(table.of_type));
         if let Some(parent) = self.source.catalog.parent_of(table) {
-            self.add(own, (RELATION, parent.oid, 0), "a");
+            self.add(address, (RELATION, parent.oid, 0), "a");
         }
-        for it in &table.columns {
-            self.of_column(column(oid, it.id), &it.ty, it.rules, it.tuning.collation);
+        for table_column in &table.columns {
+            self.of_column(
+                column(oid, table_column.id),
+                &table_column.ty,
+                table_column.rules,
+                table_column.tuning.collation,
+            );
         }
-        if let Some(it) = &table.partitioning {
-            let keys =
-                it.key.declared_keys(table).filter_map(|key| table.columns.get(usize::from(key)));
-            for id in keys.map(|key| key.id).chain(it.key.options.uses.iter().copied()) {
-                self.add(column(oid, id), own, "i");
+
+        // The columns of a partition key depend internally on the table.
+        if let Some(partitioning) = &table.partitioning {
+            let keys = partitioning
+                .key
+                .declared_keys(table)
+                .filter_map(|key| table.columns.get(usize::from(key)));
+            for id in keys.map(|key| key.id).chain(partitioning.key.options.uses.iter().copied()) {
+                self.add(column(oid, id), address, "i");
             }
-            self.uses(own, it.key.options.stored().flat_map(|text| text.uses()));
+            self.uses(address, partitioning.key.options.stored().flat_map(|text| text.uses()));
         }
+
+        // Constraints and statistics objects depend on their columns.
         for check in &table.checks {
             let user = (CONSTRAINT, check.oid, 0);
             self.on_columns(user, oid, &check.columns, "a");
@@ -293,22 +335,35 @@ impl Edges<'_> {
             self.on_columns(user, key.table, &key.referenced, "n");
             self.add(user, (RELATION, key.index, 0), "n");
         }
-        for it in &table.tuning.statistics {
-            self.on_columns((STATISTICS, it.oid, 0), oid, &it.columns, "a");
-            self.in_schema((STATISTICS, it.oid, 0), &it.schema_in(table, &self.source.catalog));
+        for statistics in &table.tuning.statistics {
+            self.on_columns((STATISTICS, statistics.oid, 0), oid, &statistics.columns, "a");
+            self.in_schema(
+                (STATISTICS, statistics.oid, 0),
+                &statistics.schema_in(table, &self.source.catalog),
+            );
         }
         self.of_defaults_and_triggers(table);
     }
 
     fn of_defaults_and_triggers(&mut self, table: &TableDescriptor) {
-        for own in table.columns.iter().filter(|own| own.generated.is_none() || own.is_computed()) {
-            let Some(default) =
-                own.default.as_ref().filter(|_| !own.follows_domain(&self.source.catalog))
+        for table_column in table
+            .columns
+            .iter()
+            .filter(|table_column| table_column.generated.is_none() || table_column.is_computed())
+        {
+            let Some(default) = table_column
+                .default
+                .as_ref()
+                .filter(|_| !table_column.follows_domain(&self.source.catalog))
             else {
                 continue;
             };
-            let user = (DEFAULT, default_oid(table, own.id), 0);
-            self.add(user, column(table.oid, own.id), if own.is_computed() { "i" } else { "a" });
+            let user = (DEFAULT, default_oid(table, table_column.id), 0);
+            self.add(
+                user,
+                column(table.oid, table_column.id),
+                if table_column.is_computed() { "i" } else { "a" },
+            );
             default
                 .resolved
                 .columns
@@ -317,26 +372,27 @@ impl Edges<'_> {
                 .for_each(|id| self.add(user, column(table.oid, *id), "n"));
             self.uses(user, default.uses());
         }
-        for own in &table.triggers {
-            let user = (TRIGGER, own.oid, 0);
+        for trigger in &table.triggers {
+            let user = (TRIGGER, trigger.oid, 0);
             self.add(user, (RELATION, table.oid, 0), "a");
-            self.on_columns(user, table.oid, &own.columns, "n");
+            self.on_columns(user, table.oid, &trigger.columns, "n");
             self.uses(
                 user,
-                own.condition.iter().flat_map(|text| text.uses()).chain([own.function]),
+                trigger.condition.iter().flat_map(|text| text.uses()).chain([trigger.function]),
             );
-            if own.clauses.is_constraint {
-                self.add((CONSTRAINT, own.oid, 0), user, "i");
-                self.add((CONSTRAINT, own.oid, 0), (RELATION, table.oid, 0), "a");
+            if trigger.clauses.is_constraint {
+                self.add((CONSTRAINT, trigger.oid, 0), user, "i");
+                self.add((CONSTRAINT, trigger.oid, 0), (RELATION, table.oid, 0), "a");
             }
         }
     }
 
     fn of_index(&mut self, table: &TableDescriptor, index: &IndexDescriptor) {
-        let (own, whole) = ((RELATION, index.oid, 0), (RELATION, table.oid, 0));
-        let user = if index.constraint { (CONSTRAINT, index.oid, 0) } else { own };
+        let address = (RELATION, index.oid, 0);
+        let whole = (RELATION, table.oid, 0);
+        let user = if index.constraint { (CONSTRAINT, index.oid, 0) } else { address };
         if index.constraint {
-            self.add(own, user, "i");
+            self.add(address, user, "i");
         }
         let keys =
             || index.declared_keys(table).filter_map(|key| table.columns.get(usize::from(key)));
@@ -346,18 +402,20 @@ impl Edges<'_> {
         }
         self.on_columns(user, table.oid, &index.options.uses, "a");
         self.uses(
-            own,
+            address,
             keys()
                 .filter_map(|key| key.tuning.collation)
                 .chain(index.options.tuning.collations.values().copied()),
         );
-        self.uses(own, index.options.stored().flat_map(|text| text.uses()));
+        self.uses(address, index.options.stored().flat_map(|text| text.uses()));
         let scope = super::scope(self.source.context, &self.source.catalog);
-        for class in index.classes(table).filter(|own| scope.extension_schema(own.oid).is_some()) {
-            self.add(own, (CLASS, class.oid, 0), "n");
+        for class in
+            index.classes(table).filter(|class| scope.extension_schema(class.oid).is_some())
+        {
+            self.add(address, (CLASS, class.oid, 0), "n");
         }
         let Some(original) = table.original_of(index.oid) else { return };
-        for part in [own, user] {
+        for part in [address, user] {
             self.add(part, (part.0, original, 0), "P");
             self.add(part, whole, "S");
         }
@@ -373,7 +431,8 @@ impl Edges<'_> {
     }
 
     fn of_rule(&mut self, view: &ViewDescriptor) {
-        let (rule, catalog) = ((RULE, view.oid, 0), &self.source.catalog);
+        let rule = (RULE, view.oid, 0);
+        let catalog = &self.source.catalog;
         self.of_query(rule, view);
         // pg_dump creates primary keys after the data. The views of earlier programs have not recorded those on which they rely.
         if view.query.text.to_lowercase().contains("group") {

@@ -32,7 +32,8 @@ pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         true => format!("WITH typed AS ({sql}) {}", query("(types)")),
         false => sql.to_owned(),
     };
-    let (view, context) = (source.view, source.context);
+    let view = source.view;
+    let context = source.context;
     let (fields, rows) = context.services.routines.query_catalog(&sql, context).await?;
     let position = |name: &str| fields.iter().position(|field| field.name == name);
     let origin = |name: &str| (position(name), position(&name.replace("_catalog", "_schema")));

@@ -20,11 +20,14 @@ use shardforge_value::types::type_table::oid::{
 
 /// Returns null if there is no such object. Fails with 0A000 for a class without descriptions.
 pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64) -> Outcome {
-    let (catalog, database) = (context.catalog()?, context.facts.database.oid);
+    let catalog = context.catalog()?;
+    let database = context.facts.database.oid;
     let named = |word: &str, ty: DataType| {
         names::name_of(context, &ty, oid).map(|name| format!("{word} {name}"))
     };
     let whole = |oid: u32| relation(context, &catalog, oid, 0);
+
+    // The class is the OID of the system catalog that lists the object.
     let text = match views::by_oid(class).map_or("", |view| view.name) {
         _ if class == 0 => None,
         "pg_class" => relation(context, &catalog, oid, column),
@@ -34,25 +37,28 @@ pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
         "pg_collation" => named("collation", DataType::Reg(REGCOLLATION)),
         "pg_ts_config" => named("text search configuration", DataType::compound(REGCONFIG)),
         "pg_ts_dict" => named("text search dictionary", DataType::compound(REGDICTIONARY)),
-        "pg_authid" => catalog.security.roles.get(&oid).map(|own| format!("role {}", own.name)),
+        "pg_authid" => catalog.security.roles.get(&oid).map(|role| format!("role {}", role.name)),
         "pg_namespace" | "pg_database" => {
-            catalog.secured(database, oid).map(|own| format!("{} {}", own.word, own.name))
+            catalog.secured(database, oid).map(|object| format!("{} {}", object.word, object.name))
         }
         "pg_extension" => catalog
             .extensions(database)
-            .find(|own| own.oid == oid)
-            .map(|own| format!("extension {}", own.name)),
+            .find(|extension| extension.oid == oid)
+            .map(|extension| format!("extension {}", extension.name)),
         table @ ("pg_am" | "pg_opclass" | "pg_opfamily") => of_index(context, &catalog, table, oid),
         "pg_rewrite" => whole(oid).map(|view| format!("rule _RETURN on {view}")),
         "pg_attrdef" => catalog.tables(database).find_map(|table| {
-            let own = table.columns.iter().find(|own| default_oid(table, own.id) == oid)?;
-            Some(format!("default value for column {} of {}", own.name, whole(table.oid)?))
+            let table_column = table
+                .columns
+                .iter()
+                .find(|table_column| default_oid(table, table_column.id) == oid)?;
+            Some(format!("default value for column {} of {}", table_column.name, whole(table.oid)?))
         }),
         "pg_cast" => of_cast(context, &catalog, oid),
         "pg_ts_template" => TEMPLATES
             .iter()
-            .find(|own| own.0 == oid)
-            .map(|own| format!("text search template {}", own.1)),
+            .find(|template| template.0 == oid)
+            .map(|template| format!("text search template {}", template.1)),
         "pg_language" => fixed_rows("pg_language", context)?
             .iter()
             .find(|row| row[0] == Datum::Oid(oid))
@@ -60,13 +66,13 @@ pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
         "pg_statistic_ext" => catalog
             .tables(database)
             .flat_map(|table| &table.tuning.statistics)
-            .find(|own| own.oid == oid)
-            .map(|own| format!("statistics object {}", own.name)),
+            .find(|statistics| statistics.oid == oid)
+            .map(|statistics| format!("statistics object {}", statistics.name)),
         "pg_constraint"
-            if let Some((_, own)) =
-                domain_checks(&catalog, database).find(|(_, own)| own.oid == oid) =>
+            if let Some((_, check)) =
+                domain_checks(&catalog, database).find(|(_, check)| check.oid == oid) =>
         {
-            Some(format!("constraint {}", own.name))
+            Some(format!("constraint {}", check.name))
         }
         class @ ("pg_constraint" | "pg_trigger" | "pg_policy") => catalog
             .table_of_part(database, oid)
@@ -88,8 +94,8 @@ pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
 fn of_cast(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
     let mut built_in = super::fixed::built_in_casts(super::scope(context, catalog));
     let types = match catalog.routine(oid) {
-        Some(own) => [own.signature().next()?.oid(), own.returns.oid()],
-        None => built_in.find(|own| own.0 == oid).map(|(_, own)| [own.0, own.1])?,
+        Some(routine) => [routine.signature().next()?.oid(), routine.returns.oid()],
+        None => built_in.find(|cast| cast.0 == oid).map(|(_, cast)| [cast.0, cast.1])?,
     };
     let [from, to] = types.map(|ty| names::name_of(context, &DataType::Regtype, ty));
     Some(format!("cast from {} to {}", from?, to?))
@@ -98,18 +104,19 @@ fn of_cast(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String>
 /// Describes an access method, an operator class or a family.
 fn of_index(context: &ExecContext, catalog: &Catalog, table: &str, oid: u32) -> Option<String> {
     let scope = super::scope(context, catalog);
-    let mut classes = OperatorClass::all().filter(|own| scope.has_built_in(own.oid, None));
+    let mut classes = OperatorClass::all().filter(|class| scope.has_built_in(class.oid, None));
     match table {
-        "pg_opclass" => Some(scope.described_class(classes.find(|own| own.oid == oid)?)),
+        "pg_opclass" => Some(scope.described_class(classes.find(|class| class.oid == oid)?)),
         "pg_opfamily" => {
             // The family of an extension has the name of its class.
-            let OperatorClass { method, family, .. } = classes.find(|own| own.family.0 == oid)?;
+            let OperatorClass { method, family, .. } =
+                classes.find(|class| class.family.0 == oid)?;
             let name = scope.shown_class(method, family.1);
             Some(format!("operator family {name} for access method {method}"))
         }
         _ => super::index_methods(catalog, scope.database)
-            .find(|own| own.0 == oid)
-            .map(|own| format!("access method {}", own.1)),
+            .find(|method| method.0 == oid)
+            .map(|method| format!("access method {}", method.1)),
     }
 }
 
@@ -125,12 +132,12 @@ fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> 
     if column == 0 {
         return Some(whole);
     }
-    let name = match catalog.type_by_oid(oid).map(|own| &own.ty) {
+    let name = match catalog.type_by_oid(oid).map(|user_type| &user_type.ty) {
         Some(DataType::Row(row)) => row.fields.get(usize::try_from(column - 1).ok()?)?.0.clone(),
         _ => catalog
             .column_names(oid)
             .into_iter()
-            .find(|(own, _)| i64::from(*own) == column)?
+            .find(|(number, _)| i64::from(*number) == column)?
             .1
             .to_string(),
     };
@@ -140,12 +147,12 @@ fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> 
 /// Returns the name of a constraint, a trigger or a policy of a table.
 fn part<'a>(catalog: &'a Catalog, table: &'a TableDescriptor, oid: u32) -> Option<&'a String> {
     let protection = catalog.security.protections.get(&(table.database, table.oid, None));
-    let policies = protection.into_iter().flat_map(|own| &own.policies);
+    let policies = protection.into_iter().flat_map(|protection| &protection.policies);
     policies
-        .map(|own| (own.oid, &own.name))
-        .chain(table.triggers.iter().map(|own| (own.oid, &own.name)))
-        .chain(table.indexes.iter().map(|own| (own.oid, &own.name)))
-        .chain(table.checks.iter().map(|own| (own.oid, &own.name)))
-        .chain(table.foreign_keys.iter().map(|own| (own.oid, &own.name)))
-        .find_map(|(own, name)| (own == oid).then_some(name))
+        .map(|policy| (policy.oid, &policy.name))
+        .chain(table.triggers.iter().map(|trigger| (trigger.oid, &trigger.name)))
+        .chain(table.indexes.iter().map(|index| (index.oid, &index.name)))
+        .chain(table.checks.iter().map(|check| (check.oid, &check.name)))
+        .chain(table.foreign_keys.iter().map(|foreign_key| (foreign_key.oid, &foreign_key.name)))
+        .find_map(|(part_oid, name)| (part_oid == oid).then_some(name))
 }

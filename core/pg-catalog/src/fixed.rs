@@ -177,7 +177,7 @@ pub(crate) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
         DOMAINS => oid::ANY,
         oid::INT4RANGE => oid::ANYRANGE,
         oid::INT4MULTIRANGE => oid::ANYMULTIRANGE,
-        own => own,
+        type_oid => type_oid,
     };
     let input = |first| {
         if WITH_MODIFIER.contains(&all[0]) { vec![first, oid::OID, oid::INT4] } else { vec![first] }
@@ -185,7 +185,7 @@ pub(crate) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
     let [(cstring, _), (internal, _)] = C_TYPES;
     let forms =
         [(input(cstring), ty), (vec![ty], cstring), (input(internal), ty), (vec![ty], oid::BYTEA)];
-    forms.into_iter().nth(all.iter().position(|own| *own == function)?)
+    forms.into_iter().nth(all.iter().position(|function_oid| *function_oid == function)?)
 }
 
 pub(crate) fn casts(source: &Source<'_>) -> Vec<Row> {
@@ -262,6 +262,8 @@ pub(crate) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
+
+    // First the registered functions, except the internal ones and those that the database lacks.
     let listed = functions::all().iter().filter(|def| {
         !def.internal && source.wants("oid", def.oid) && scope.has_built_in(def.oid, None)
     });
@@ -281,6 +283,8 @@ pub(crate) fn functions(source: &Source<'_>) -> Vec<Row> {
             .text("provolatile", volatility)
             .done()
     });
+
+    // Then the input and output functions of types that are not registered.
     let of_types = TYPE_FUNCTION_NAMES
         .iter()
         .filter(|(oid, _)| source.wants("oid", *oid))

@@ -242,7 +242,7 @@ fn index_definition(
 
 /// `pg_get_viewdef`, which accepts the number or the name of a view.
 fn view_definition(context: &ExecContext, view: &Datum, form: &[Datum]) -> Outcome {
-    let pretty = form.first().is_some_and(|own| own.as_bool() != Some(false));
+    let pretty = form.first().is_some_and(|argument| argument.as_bool() != Some(false));
     let oid = match view {
         Datum::Text(name) => names::regclass(context, name)?.as_i64(),
         oid => oid.as_i64(),
@@ -257,12 +257,16 @@ fn view_definition(context: &ExecContext, view: &Datum, form: &[Datum]) -> Outco
 
 /// `pg_get_ruledef`. Only views have rules.
 fn rule_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
-    let (catalog, pretty) = (context.catalog()?, pretty == Some(true));
+    let catalog = context.catalog()?;
+    let pretty = pretty == Some(true);
     let view = catalog.queries(context.facts.database.oid).find(|view| view.oid == oid);
-    let Some((view, own)) = view.zip(catalog.relation_by_oid(oid)) else { return Ok(Datum::Null) };
-    let is_short = pretty && names::is_visible(context, &catalog, own);
-    let schema = if is_short { String::new() } else { identifier(own.schema()) + "." };
-    let (name, query) = (identifier(own.name()), definition::view(context, &catalog, view, pretty));
+    let Some((view, relation)) = view.zip(catalog.relation_by_oid(oid)) else {
+        return Ok(Datum::Null);
+    };
+    let is_short = pretty && names::is_visible(context, &catalog, relation);
+    let schema = if is_short { String::new() } else { identifier(relation.schema()) + "." };
+    let name = identifier(relation.name());
+    let query = definition::view(context, &catalog, view, pretty);
     Ok(Datum::text(&format!(
         "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {schema}{name} DO INSTEAD {query}"
     )))
@@ -284,14 +288,14 @@ fn shown_expression(
     let Some(Relation::Table(table)) = catalog.relation_by_oid(oid) else {
         return Ok(text);
     };
-    if let Some(own) = table
+    if let Some(expression) = table
         .indexes
         .iter()
         .flat_map(|index| index.options.stored())
         .chain(table.checks.iter().map(|check| &check.expr))
-        .find(|own| definition::over_table(context, table, own, false) == stored)
+        .find(|expression| definition::over_table(context, table, expression, false) == stored)
     {
-        return Ok(Datum::text(&definition::over_table(context, table, own, true)));
+        return Ok(Datum::text(&definition::over_table(context, table, expression, true)));
     }
     let shown = table.columns.iter().find_map(|column| {
         let plain = definition::default(context, table, column, false)?;
@@ -301,7 +305,8 @@ fn shown_expression(
 }
 
 fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
-    let (catalog, pretty) = (context.catalog()?, pretty == Some(true));
+    let catalog = context.catalog()?;
+    let pretty = pretty == Some(true);
     let database = context.facts.database.oid;
     if let Some(table) = catalog.table_of_part(database, oid)
         && let Some(check) = table.checks.iter().find(|check| check.oid == oid)
@@ -310,8 +315,10 @@ fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) 
     }
     let mut triggers =
         catalog.table_of_part(database, oid).into_iter().flat_map(|table| &table.triggers);
-    if let Some(own) = triggers.find(|own| own.oid == oid && own.clauses.is_constraint) {
-        return Ok(Datum::text(match own.clauses.deferred {
+    if let Some(trigger) =
+        triggers.find(|trigger| trigger.oid == oid && trigger.clauses.is_constraint)
+    {
+        return Ok(Datum::text(match trigger.clauses.deferred {
             None => "TRIGGER",
             Some(false) => "TRIGGER DEFERRABLE",
             Some(true) => "TRIGGER DEFERRABLE INITIALLY DEFERRED",
@@ -357,9 +364,9 @@ fn serial_sequence(context: &ExecContext, table: &str, column: &str) -> Outcome 
         return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
     };
     let id = table.columns[ordinal].id;
-    let owned = catalog.sequences_of(oid).find(|own| own.owned_by == Some((oid, id)));
-    Ok(owned.map_or(Datum::Null, |own| {
-        Datum::text(&format!("{}.{}", identifier(&own.schema), identifier(&own.name)))
+    let owned = catalog.sequences_of(oid).find(|sequence| sequence.owned_by == Some((oid, id)));
+    Ok(owned.map_or(Datum::Null, |sequence| {
+        Datum::text(&format!("{}.{}", identifier(&sequence.schema), identifier(&sequence.name)))
     }))
 }
 

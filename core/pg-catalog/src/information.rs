@@ -43,11 +43,11 @@ pub(crate) async fn tables(source: &Source<'_>) -> Vec<Row> {
     let line = |table: &std::rc::Rc<TableDescriptor>| {
         let mut line = source.line();
         if let Some(known) = table.of_type.and_then(|oid| source.catalog.type_by_oid(oid)) {
-            let own = &known.descriptor.definition;
+            let definition = &known.descriptor.definition;
             line = line
                 .text("user_defined_type_catalog", database(source))
-                .text("user_defined_type_schema", &own.schema)
-                .text("user_defined_type_name", &own.name);
+                .text("user_defined_type_schema", &definition.schema)
+                .text("user_defined_type_name", &definition.name);
         }
         line.text("table_catalog", database(source))
             .text("table_schema", &table.schema)
@@ -69,8 +69,10 @@ pub(crate) async fn tables(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     // The standard shows no temporary tables of other sessions.
-    let own = source.context.facts.temporary.schema();
-    let is_shown = |schema: &str| !is_temporary(schema) || schema == own;
+    let temporary_schema = source.context.facts.temporary.schema();
+    let is_shown = |schema: &str| !is_temporary(schema) || schema == temporary_schema;
+
+    // Materialized views are not listed.
     let tables =
         source.tables().filter(|table| is_shown(&table.schema) && table.materialized.is_none());
     let views = source.views().filter(|view| is_shown(&view.schema));
@@ -123,9 +125,10 @@ pub(crate) async fn columns(source: &Source<'_>) -> Vec<Row> {
     }
     for view in source.views() {
         source.context.pause_if_spent().await;
-        let (mut table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
+        let mut table = view.as_table();
+        let scope = super::scope(source.context, &source.catalog);
         let rules = super::types::view_rules(source, view);
-        table.columns.iter_mut().zip(&*rules).for_each(|(own, rules)| own.rules = *rules);
+        table.columns.iter_mut().zip(&*rules).for_each(|(column, rules)| column.rules = *rules);
         let updatable = updatable_columns(view, None, &scope);
         for (at, column) in table.columns.iter().enumerate() {
             let text = definition::default(source.context, &table, column, false);
@@ -146,19 +149,19 @@ fn identity<'a>(
     column: &ColumnDescriptor,
 ) -> Option<&'a SequenceDescriptor> {
     column.generated?;
-    let own = source
+    let sequence = source
         .catalog
         .sequences_of(table.oid)
-        .find(|own| own.owned_by == Some((table.oid, column.id)))?;
-    Some(own)
+        .find(|sequence| sequence.owned_by == Some((table.oid, column.id)))?;
+    Some(sequence)
 }
 
-fn with_identity(line: RowBuilder, own: &SequenceDescriptor) -> RowBuilder {
-    line.text("identity_start", &own.start.to_string())
-        .text("identity_increment", &own.increment.to_string())
-        .text("identity_minimum", &own.min.to_string())
-        .text("identity_maximum", &own.max.to_string())
-        .text("identity_cycle", answer(own.cycle))
+fn with_identity(line: RowBuilder, sequence: &SequenceDescriptor) -> RowBuilder {
+    line.text("identity_start", &sequence.start.to_string())
+        .text("identity_increment", &sequence.increment.to_string())
+        .text("identity_minimum", &sequence.min.to_string())
+        .text("identity_maximum", &sequence.max.to_string())
+        .text("identity_cycle", answer(sequence.cycle))
 }
 
 /// Returns the precision of a type, its radix, and the scale.
@@ -187,6 +190,8 @@ fn column_row(
     column: &ColumnDescriptor,
 ) -> RowBuilder {
     let is_identity = column.generated.is_some() && !column.is_computed();
+
+    // The stored expression of a generated column is not a default. An identity column shows neither.
     let text = default.as_deref().map_or(Datum::Null, Datum::text);
     let (default, expression) = match (is_identity, column.is_computed()) {
         (true, _) => (Datum::Null, Datum::Null),
@@ -194,6 +199,8 @@ fn column_row(
         (..) => (text, Datum::Null),
     };
     let number = |value: Option<i32>| value.map_or(Datum::Null, Datum::Int4);
+
+    // A character takes up to 4 bytes. A string without a length has up to 1 GB.
     let length = match &column.ty {
         DataType::Varchar(Some(n))
         | DataType::Char(Some(n))
@@ -203,11 +210,16 @@ fn column_row(
     let (precision, radix, scale) = number_limits(&column.ty);
     let is_string = matches!(column.ty, DataType::Text | DataType::Varchar(_) | DataType::Char(_));
     let octets = is_string.then(|| length.map_or(1 << 30, |n| n.saturating_mul(4)));
+
+    // NOT NULL on a domain applies to its columns too.
     let domain = column.rules.domain.and_then(|oid| {
-        source.catalog.type_by_oid(oid).filter(|own| own.descriptor.definition.oid == oid)
+        source
+            .catalog
+            .type_by_oid(oid)
+            .filter(|user_type| user_type.descriptor.definition.oid == oid)
     });
     let is_required = domain
-        .is_some_and(|own| matches!(&own.descriptor.shape, TypeShape::Domain(it) if it.not_null));
+        .is_some_and(|user_type| matches!(&user_type.descriptor.shape, TypeShape::Domain(definition) if definition.not_null));
 
     let generation = match column.generated {
         Some(Generated::Always) => Datum::text("ALWAYS"),
@@ -254,7 +266,7 @@ pub(crate) fn schemata(source: &Source<'_>) -> Vec<Row> {
     source
         .catalog
         .schemas(source.database)
-        .filter(|own| source.permits(usable, own.oid))
+        .filter(|schema| source.permits(usable, schema.oid))
         .map(line)
         .collect()
 }
@@ -285,7 +297,7 @@ pub(crate) fn sequences(source: &Source<'_>) -> Vec<Row> {
     let generated =
         |(table, column)| source.catalog.table_by_oid(table)?.column_by_id(column)?.generated;
     each_sequence(source)
-        .filter(|own| own.owned_by.and_then(generated).is_none())
+        .filter(|sequence| sequence.owned_by.and_then(generated).is_none())
         .map(line)
         .collect()
 }
@@ -309,21 +321,22 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
     for table in source.tables() {
         for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
-            let own = &index.options;
+            let options = &index.options;
             let distinct = if index.is_declared_key() {
                 Datum::Null
             } else {
-                Datum::text(answer(!own.nulls_equal))
+                Datum::text(answer(!options.nulls_equal))
             };
             rows.push(
                 line(table, &index.name, kind)
-                    .text("is_deferrable", answer(own.deferred.is_some()))
-                    .text("initially_deferred", answer(own.deferred == Some(true)))
+                    .text("is_deferrable", answer(options.deferred.is_some()))
+                    .text("initially_deferred", answer(options.deferred == Some(true)))
                     .set("nulls_distinct", distinct)
                     .done(),
             );
         }
         rows.extend(table.checks.iter().map(|check| line(table, &check.name, "CHECK").done()));
+        // As in PostgreSQL, each NOT NULL column appears as a CHECK constraint.
         let not_null = table.columns.iter().filter(|column| !column.nullable);
         rows.extend(
             not_null
@@ -393,19 +406,26 @@ fn key_columns(source: &Source<'_>) -> Vec<Row> {
 
 /// Begins a row of `columns` with the kind, schema, domain and precision of a column's type.
 fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> RowBuilder {
-    let (ty, scope) = (&column.ty, super::scope(source.context, &source.catalog));
+    let ty = &column.ty;
+    let scope = super::scope(source.context, &source.catalog);
     let defined = |oid: Option<u32>| {
         source.catalog.type_by_oid(oid?).map(|known| &known.descriptor.definition)
     };
-    let schema =
-        defined(ty.user_oid()).map(|own| own.schema.as_str()).or(scope.extension_schema(ty.oid()));
+
+    // Only the types of users and extensions have their own schema.
+    let schema = defined(ty.user_oid())
+        .map(|definition| definition.schema.as_str())
+        .or(scope.extension_schema(ty.oid()));
     let kind = match ty {
         DataType::Array(_) => "ARRAY".into(),
         _ if schema.is_some() => "USER-DEFINED".into(),
         _ => ty.base_name(),
     };
+
+    // Times and intervals have 6 fractional digits unless they declare a precision.
     let precision = source.catalog.precision_of(column.rules);
-    let fields = precision.filter(|own| *ty == DataType::Interval && own.fields().is_some());
+    let fields =
+        precision.filter(|precision| *ty == DataType::Interval && precision.fields().is_some());
     let digits = match ty.category() {
         _ if *ty == DataType::Date => Datum::Int4(0),
         b'D' | b'T' => Datum::Int4(precision.and_then(TimePrecision::digits).unwrap_or(6).into()),
@@ -417,14 +437,16 @@ fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> RowBuilder {
         .text("udt_schema", schema.unwrap_or("pg_catalog"))
         .set(
             "interval_type",
-            fields.map_or(Datum::Null, |own| Datum::text(own.suffix().to_uppercase().trim())),
+            fields.map_or(Datum::Null, |precision| {
+                Datum::text(precision.suffix().to_uppercase().trim())
+            }),
         )
         .set("datetime_precision", digits);
-    match defined(column.rules.domain).filter(|own| Some(own.oid) == column.rules.domain) {
-        Some(own) => line
+    match defined(column.rules.domain).filter(|domain| Some(domain.oid) == column.rules.domain) {
+        Some(domain) => line
             .text("domain_catalog", database(source))
-            .text("domain_schema", &own.schema)
-            .text("domain_name", &own.name),
+            .text("domain_schema", &domain.schema)
+            .text("domain_name", &domain.name),
         None => line,
     }
 }

@@ -85,17 +85,17 @@ impl WantedValues {
     /// Returns `None` unless the column and the values are all OIDs or all names.
     pub fn new(view: &View, column: usize, values: &[Datum]) -> Option<Self> {
         let (column, ty) = view.columns.get(column)?;
-        let mut own = Self { column, oids: BTreeSet::new(), names: BTreeSet::new() };
+        let mut wanted = Self { column, oids: BTreeSet::new(), names: BTreeSet::new() };
         for value in values.iter().filter(|value| !value.is_null()) {
             match (ty, value) {
-                (DataType::Oid, Datum::Oid(oid)) => own.oids.insert(*oid),
+                (DataType::Oid, Datum::Oid(oid)) => wanted.oids.insert(*oid),
                 (DataType::Name, Datum::Text(name)) if name.len() < NAME_BYTES_END => {
-                    own.names.insert(name.as_str().into())
+                    wanted.names.insert(name.as_str().into())
                 }
                 _ => return None,
             };
         }
-        Some(own)
+        Some(wanted)
     }
 }
 
@@ -105,24 +105,25 @@ const NAME_BYTES_END: usize = 64;
 /// Gives relations the order that they have without a key, and removes duplicates.
 fn ordered<'a>(mut all: Vec<&'a Relation>) -> Box<dyn Iterator<Item = &'a Relation> + 'a> {
     all.sort_by(|a, b| (a.schema(), a.name(), a.oid()).cmp(&(b.schema(), b.name(), b.oid())));
-    all.dedup_by_key(|own| own.oid());
+    all.dedup_by_key(|relation| relation.oid());
     Box::new(all.into_iter())
 }
 
 impl Source<'_> {
     /// Whether the query needs rows with this OID in a column.
     pub(crate) fn wants(&self, column: &str, oid: u32) -> bool {
-        self.wanted.iter().all(|own| own.column != column || own.oids.contains(&oid))
+        self.wanted.iter().all(|wanted| wanted.column != column || wanted.oids.contains(&oid))
     }
 
     /// Whether the query needs rows with this name in a column.
     pub(crate) fn wants_name(&self, column: &str, name: &str) -> bool {
-        self.wanted.iter().all(|own| own.column != column || own.names.contains(name))
+        self.wanted.iter().all(|wanted| wanted.column != column || wanted.names.contains(name))
     }
 
     /// Returns the OIDs of the relations that can have a row with one of the values, or `None` if all can.
     fn selected_by(&self, wanted: &WantedValues) -> Option<Vec<u32>> {
-        let (catalog, oids) = (&*self.catalog, wanted.oids.iter().copied());
+        let catalog = &*self.catalog;
+        let oids = wanted.oids.iter().copied();
         let with = |key| catalog.relations_with(key).map(Relation::oid);
         Some(match key_kind(self.view, wanted.column)? {
             KeyKind::Object => {
@@ -145,7 +146,7 @@ impl Source<'_> {
                 let tables = oids.flat_map(|oid| catalog.references_to(oid));
                 tables
                     .flat_map(|(table, _)| catalog.partition_tree(table))
-                    .map(|own| own.oid)
+                    .map(|partition| partition.oid)
                     .collect()
             }
             KeyKind::Parent => {
@@ -159,13 +160,13 @@ impl Source<'_> {
     /// Returns the relations of the best key. With `as_tables`, an index is replaced by its table.
     fn selected(&self, as_tables: bool) -> Box<dyn Iterator<Item = &Relation> + '_> {
         let Some(oids) =
-            self.wanted.iter().filter_map(|own| self.selected_by(own)).min_by_key(Vec::len)
+            self.wanted.iter().filter_map(|wanted| self.selected_by(wanted)).min_by_key(Vec::len)
         else {
             return Box::new(self.catalog.relations(self.database));
         };
         let listed = |oid| match self.catalog.listed(self.database, oid)? {
             Relation::Index(table, _) if as_tables => self.catalog.listed(self.database, table.oid),
-            own => Some(own),
+            relation => Some(relation),
         };
         ordered(oids.into_iter().filter_map(listed).collect())
     }
@@ -177,13 +178,16 @@ impl Source<'_> {
 
     /// Returns the tables whose rows the query may need, also for their indexes and other parts.
     pub(crate) fn tables(&self) -> impl Iterator<Item = &Rc<TableDescriptor>> {
-        self.selected(true).filter(|own| own.index().is_none()).filter_map(Relation::base_table)
+        self.selected(true)
+            .filter(|relation| relation.index().is_none())
+            .filter_map(Relation::base_table)
     }
 
     /// Returns the views whose rows the query may need.
     pub(crate) fn views(&self) -> impl Iterator<Item = &Rc<ViewDescriptor>> {
-        self.relations()
-            .filter_map(|own| if let Relation::View(view) = own { Some(view) } else { None })
+        self.relations().filter_map(|relation| {
+            if let Relation::View(view) = relation { Some(view) } else { None }
+        })
     }
 
     /// Returns [`Self::tables`], and the views with defaults or triggers in the same form.

@@ -12,7 +12,7 @@ use shardforge_value::datum::{Datum, Row};
 pub fn scan(view: &str, wanted: &[WantedValues], context: &ExecContext) -> Option<LargeObjectScan> {
     let RowSource::Stored { table, key_column } = *row_source(view)? else { return None };
     let mut numbers = vec![context.facts.database.oid];
-    numbers.extend(wanted.iter().find_map(|own| own.only_oid(key_column)));
+    numbers.extend(wanted.iter().find_map(|restriction| restriction.only_oid(key_column)));
     Some(LargeObjectScan::new(table, &numbers))
 }
 
@@ -26,8 +26,8 @@ pub fn row(found: &Found, context: &ExecContext) -> Result<Row, SqlError> {
             Datum::Bytea(found.row.to_vec().into()),
         ]);
     }
-    let (LargeObject { owner, list, .. }, catalog) =
-        (LargeObject::decode(found)?, context.catalog()?);
+    let LargeObject { owner, list, .. } = LargeObject::decode(found)?;
+    let catalog = context.catalog()?;
     let list = list.map_or(Datum::Null, |list| privileges::shown(&catalog, owner, &list));
     Ok(vec![Datum::Oid(id.oid), Datum::Oid(owner), list])
 }

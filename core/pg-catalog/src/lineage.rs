@@ -28,15 +28,18 @@ struct Origin<'a> {
 }
 
 pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
-    let (mut rows, is_standard) = (Vec::new(), source.view.name != "shardforge_lineage");
+    let mut rows = Vec::new();
+    let is_standard = source.view.name != "shardforge_lineage";
     for relation in source.catalog.relations(source.database) {
         let (kind, sources) = match relation {
             _ if !is_standard && !is_visible(source, relation.oid()) => continue,
             Relation::View(view) => ("view", of_query(source, view)),
             Relation::Table(table) if !is_standard => {
                 match (&table.materialized, source.catalog.lineage.get(&table.oid)) {
-                    (Some(own), _) => ("materialized view", of_query(source, &own.view)),
-                    (None, Some(own)) => ("table", own.sources.iter().copied().collect()),
+                    (Some(materialized), _) => {
+                        ("materialized view", of_query(source, &materialized.view))
+                    }
+                    (None, Some(lineage)) => ("table", lineage.sources.iter().copied().collect()),
                     (None, None) => continue,
                 }
             }
@@ -64,7 +67,8 @@ fn is_visible(source: &Source<'_>, oid: u32) -> bool {
 /// The descriptor has the columns of tables. The query is bound again for those of views.
 pub(crate) fn of_query(source: &Source<'_>, view: &ViewDescriptor) -> Sources {
     let number = |column: Option<u16>| column.map_or(0, |id| id as i16 + 1);
-    let mut sources: Sources = view.uses.iter().map(|own| (own.oid, number(own.column))).collect();
+    let mut sources: Sources =
+        view.uses.iter().map(|column_use| (column_use.oid, number(column_use.column))).collect();
     let is_view = |oid: u32| source.catalog.table_by_oid(oid).is_none();
     if view.tables.iter().any(|table| is_view(table.oid)) {
         let names = WithSystemViews(names::scope(source.context, &source.catalog));
@@ -79,10 +83,14 @@ pub(crate) fn of_query(source: &Source<'_>, view: &ViewDescriptor) -> Sources {
 fn origin<'a>(source: &'a Source<'_>, oid: u32, sources: &Sources) -> Option<Origin<'a>> {
     let (schema, name, columns) = match source.catalog.relation_by_oid(oid) {
         Some(Relation::Index(..) | Relation::Sequence(_)) => return None,
-        Some(own) => (own.schema(), own.name(), source.catalog.column_names(oid)),
+        Some(relation) => (relation.schema(), relation.name(), source.catalog.column_names(oid)),
         None => {
-            let own = views::by_oid(oid)?;
-            (own.schema, own.name, (1..).zip(own.columns.iter().map(|(name, _)| *name)).collect())
+            let system_view = views::by_oid(oid)?;
+            (
+                system_view.schema,
+                system_view.name,
+                (1..).zip(system_view.columns.iter().map(|(name, _)| *name)).collect(),
+            )
         }
     };
     let named = columns.into_iter().filter(|(number, _)| sources.contains(&(oid, *number)));

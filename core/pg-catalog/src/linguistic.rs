@@ -28,45 +28,52 @@ use shardforge_value::types::type_table::oid::REGCONFIG;
 pub(crate) fn collations(source: &Source<'_>) -> Vec<Row> {
     // Tools join this table for the columns of each table.
     static BUILT_IN: OnceLock<Vec<Row>> = OnceLock::new();
-    let line = |oid: u32, [schema, name]: [&str; 2], owner: u32, own: &CollationDefinition| {
-        let is_portable = own.is_icu || matches!(oid, DEFAULT_COLLATION | 950 | 951);
-        let line = source
-            .line()
-            .oid("oid", oid)
-            .text("collname", name)
-            .oid("collnamespace", source.namespace(schema))
-            .oid("collowner", owner)
-            .bool("collisdeterministic", own.is_deterministic)
-            .int4("collencoding", if is_portable { -1 } else { super::cluster::UTF8 })
-            .set(
-                "collversion",
-                own.tag.as_ref().map_or(Datum::Null, |_| Datum::text(COLLATOR_VERSION)),
-            );
-        match &own.locales {
-            _ if oid == DEFAULT_COLLATION => line.text("collprovider", "d"),
-            [locale, _] if own.is_icu => {
-                line.text("collprovider", "i").text("colliculocale", locale)
+    let line =
+        |oid: u32, [schema, name]: [&str; 2], owner: u32, definition: &CollationDefinition| {
+            let is_portable = definition.is_icu || matches!(oid, DEFAULT_COLLATION | 950 | 951);
+            let line = source
+                .line()
+                .oid("oid", oid)
+                .text("collname", name)
+                .oid("collnamespace", source.namespace(schema))
+                .oid("collowner", owner)
+                .bool("collisdeterministic", definition.is_deterministic)
+                .int4("collencoding", if is_portable { -1 } else { super::cluster::UTF8 })
+                .set(
+                    "collversion",
+                    definition.tag.as_ref().map_or(Datum::Null, |_| Datum::text(COLLATOR_VERSION)),
+                );
+            match &definition.locales {
+                _ if oid == DEFAULT_COLLATION => line.text("collprovider", "d"),
+                [locale, _] if definition.is_icu => {
+                    line.text("collprovider", "i").text("colliculocale", locale)
+                }
+                [order, letters] => line
+                    .text("collprovider", "c")
+                    .text("collcollate", order)
+                    .text("collctype", letters),
             }
-            [order, letters] => {
-                line.text("collprovider", "c").text("collcollate", order).text("collctype", letters)
-            }
-        }
-        .done()
-    };
+            .done()
+        };
+
+    // The rows of the built-in collations are computed once. Those of users follow them.
     let built_in = BUILT_IN.get_or_init(|| {
         BUILT_IN_COLLATIONS
             .iter()
-            .map(|(oid, (name, own))| line(*oid, [PG_CATALOG, name], SUPERUSER_OID, own))
+            .map(|(oid, (name, definition))| {
+                line(*oid, [PG_CATALOG, name], SUPERUSER_OID, definition)
+            })
             .collect()
     });
     let wanted =
         BUILT_IN_COLLATIONS.keys().zip(built_in).filter(|(oid, _)| source.wants("oid", **oid));
-    let of_users = source.catalog.routines(source.database).filter_map(|own| match &own.form {
-        RoutineForm::Collation(definition) => {
-            Some(line(own.oid, [&own.schema, &own.name], own.owner, definition))
-        }
-        _ => None,
-    });
+    let of_users =
+        source.catalog.routines(source.database).filter_map(|routine| match &routine.form {
+            RoutineForm::Collation(definition) => {
+                Some(line(routine.oid, [&routine.schema, &routine.name], routine.owner, definition))
+            }
+            _ => None,
+        });
     wanted.map(|(_, row)| row.clone()).chain(of_users).collect()
 }
 
@@ -78,7 +85,10 @@ pub(crate) fn with_collation(
 ) -> RowBuilder {
     let Some(oid) = collation else { return line };
     line.text("collation_catalog", &source.context.facts.database.name)
-        .text("collation_schema", source.catalog.routine(oid).map_or(PG_CATALOG, |own| &own.schema))
+        .text(
+            "collation_schema",
+            source.catalog.routine(oid).map_or(PG_CATALOG, |routine| &routine.schema),
+        )
         .text("collation_name", source.catalog.collation_name(collation))
 }
 
@@ -93,7 +103,8 @@ fn has_no_schema(shown: Option<String>) -> Datum {
 
 /// Converts a string to a name. Fails with 42501 if the role may not use its schema.
 pub(crate) fn parsed_name(context: &ExecContext, text: &str) -> Result<ObjectName, SqlError> {
-    let (parts, catalog) = (split_name(text), context.catalog()?);
+    let parts = split_name(text);
+    let catalog = context.catalog()?;
     match &parts[..] {
         [_] => {}
         [schema, _] => {
@@ -114,13 +125,15 @@ pub(crate) fn search_object_is_visible(context: &ExecContext, ty: u32, oid: u32)
 
 /// Returns the dictionaries of a configuration. The catalog keeps them.
 pub(crate) fn mapping(context: &ExecContext, oid: u32) -> Result<Rc<TextMapping>, SqlError> {
-    let (catalog, key) = (context.catalog()?, (oid, context.facts.database.oid));
+    let catalog = context.catalog()?;
+    let key = (oid, context.facts.database.oid);
     if let Some(known) =
-        catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok())
+        catalog.compiled.borrow().get(&key).and_then(|compiled| Rc::clone(compiled).downcast().ok())
     {
         return Ok(known);
     }
-    let (scope, mut all) = (super::scope(context, &catalog), TextMapping::new());
+    let scope = super::scope(context, &catalog);
+    let mut all = TextMapping::new();
     for (class, oids) in scope.mapping(oid)? {
         all.insert(
             class,
@@ -154,12 +167,17 @@ fn search_objects(source: &Source<'_>) -> Vec<SearchObject> {
     let configurations = built_in_objects(REGCONFIG).map(|(oid, name)| {
         (oid, name, RoutineForm::Configuration(scope.mapping(oid).unwrap_or_default()))
     });
-    let dictionaries = TextDictionary::built_in()
-        .map(|own| (own.oid, own.name(), RoutineForm::Dictionary(own.template, own.options())));
+    let dictionaries = TextDictionary::built_in().map(|dictionary| {
+        (
+            dictionary.oid,
+            dictionary.name(),
+            RoutineForm::Dictionary(dictionary.template, dictionary.options()),
+        )
+    });
     let of_users = source
         .catalog
         .routines(source.database)
-        .map(|own| (own.oid, own.name.clone(), own.form.clone()));
+        .map(|routine| (routine.oid, routine.name.clone(), routine.form.clone()));
     let objects = configurations.chain(dictionaries).chain(of_users).map(|(oid, name, form)| {
         let owner = source.catalog.routine(oid).map_or(SUPERUSER_OID, |routine| routine.owner);
         SearchObject { oid, name, owner, form }

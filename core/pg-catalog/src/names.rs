@@ -121,19 +121,23 @@ pub fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<String>
             })
         }
         DataType::Regproc => {
-            if let Some(own) = catalog.routine(oid) {
-                let (scope, parts) =
-                    (scope(context, &catalog), vec![Name::new(&own.name, true, 0)]);
-                let is_hidden = functions::candidates(&own.name)
+            // A routine of a user needs its schema if a function of an extension hides it.
+            if let Some(routine) = catalog.routine(oid) {
+                let scope = scope(context, &catalog);
+                let parts = vec![Name::new(&routine.name, true, 0)];
+                let is_hidden = functions::candidates(&routine.name)
                     .iter()
                     .any(|def| extension_of(def.oid).is_some())
                     && scope.routines(&ObjectName { parts }).iter().all(|found| found.oid != oid);
                 let path = if is_hidden { &[] } else { scope.path };
-                return Some(CatalogScope { path, ..scope }.qualified(&own.schema, &own.name));
+                return Some(
+                    CatalogScope { path, ..scope }.qualified(&routine.schema, &routine.name),
+                );
             }
+            // Otherwise look among the built-in functions: registered, for triggers and estimates, and of types.
             let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
-            if let Some(name) =
-                registered.and_then(|own| scope(context, &catalog).member_name(oid, own))
+            if let Some(name) = registered
+                .and_then(|function_name| scope(context, &catalog).member_name(oid, function_name))
             {
                 return Some(name);
             }
@@ -141,8 +145,8 @@ pub fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<String>
                 TRIGGER_FUNCTIONS
                     .iter()
                     .chain(&ESTIMATORS)
-                    .find(|own| own.0 == oid)
-                    .map(|own| own.1)
+                    .find(|function| function.0 == oid)
+                    .map(|function| function.1)
             };
             registered
                 .or_else(built_in)
@@ -189,8 +193,9 @@ pub(crate) fn type_is_visible(context: &ExecContext, oid: u32) -> Outcome {
         });
         return Ok(is_visible.map_or(Datum::Null, Datum::Bool));
     };
-    let (scope, own) = (scope(context, &catalog), &known.descriptor.definition);
-    Ok(Datum::Bool(scope.type_schema(scope.path, &own.name) == Some(&own.schema)))
+    let scope = scope(context, &catalog);
+    let definition = &known.descriptor.definition;
+    Ok(Datum::Bool(scope.type_schema(scope.path, &definition.name) == Some(&definition.schema)))
 }
 
 /// Returns the name of a relation, with its schema if it is not visible.
@@ -264,11 +269,14 @@ pub(crate) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     };
     let catalog = context.catalog()?;
     let path = context.path(&catalog);
-    let temporary = path.iter().find(|own| schema == Some(PG_TEMP) && is_temporary(own));
+    let temporary =
+        path.iter().find(|path_schema| schema == Some(PG_TEMP) && is_temporary(path_schema));
     let schema = temporary.map(String::as_str).or(schema);
     let named = schema.filter(|name| *name != context.facts.temporary.schema());
-    if let Some(own) = named.and_then(|name| catalog.schema(context.facts.database.oid, name)) {
-        context.authorize(&catalog, Operation::Whole(privilege::USAGE), own.oid)?;
+    if let Some(named_schema) =
+        named.and_then(|name| catalog.schema(context.facts.database.oid, name))
+    {
+        context.authorize(&catalog, Operation::Whole(privilege::USAGE), named_schema.oid)?;
     }
     if let Some(view) = views::find_view(scope(context, &catalog), schema, name) {
         return Ok(Some(view.oid));
@@ -287,7 +295,7 @@ pub(crate) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
 fn is_composite(catalog: &Catalog, oid: u32) -> bool {
     catalog
         .type_by_oid(oid)
-        .is_some_and(|own| matches!(&own.ty, DataType::Row(row) if row.oid == oid))
+        .is_some_and(|user_type| matches!(&user_type.ty, DataType::Row(row) if row.oid == oid))
 }
 
 /// `regclassin`
@@ -313,19 +321,18 @@ fn reg_type(context: &ExecContext, name: &str) -> Outcome {
 /// Returns the oid of the type with this name.
 pub(crate) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>, SqlError> {
     let catalog = context.catalog()?;
-    let (scope, name) = (scope(context, &catalog), parse_type_name(name)?);
-    if name
-        .name
-        .schema()
-        .is_some_and(|own| own.text != PG_TEMP && !catalog.has_schema(scope.database, &own.text))
-    {
+    let scope = scope(context, &catalog);
+    let name = parse_type_name(name)?;
+    if name.name.schema().is_some_and(|schema| {
+        schema.text != PG_TEMP && !catalog.has_schema(scope.database, &schema.text)
+    }) {
         return Ok(None);
     }
     let oid = rules_in(&name, &scope)
         .domain
         .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));
     let oid = oid.or_else(|| {
-        let schema = name.name.schema().map(|own| own.text.as_str());
+        let schema = name.name.schema().map(|schema| schema.text.as_str());
         Some(catalog.user_type(scope.database, scope.path, schema, &name.name.name().text)?.oid())
     });
     let oid = oid.or_else(|| {
@@ -340,32 +347,39 @@ pub fn scope<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> CatalogScope
 
 /// Returns the name of a type that a user or an extension has defined, unless it is an array type.
 fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
-    if let Some((_, name)) = fixed::C_TYPES.iter().find(|(own, _)| *own == oid) {
+    // Pseudo-types of C functions, and the row types of system views.
+    if let Some((_, name)) = fixed::C_TYPES.iter().find(|(type_oid, _)| *type_oid == oid) {
         return Some((*name).to_owned());
     }
     if let Some(view) = views::by_type(oid) {
         return name_of(context, &DataType::Regclass, view.oid);
     }
     let scope = scope(context, catalog);
-    if let Some(own) = catalog.type_by_oid(oid).map(|known| &known.descriptor.definition)
-        && own.oid != oid
+
+    // The OID of a user's array type leads to the definition of its element type.
+    if let Some(definition) = catalog.type_by_oid(oid).map(|known| &known.descriptor.definition)
+        && definition.oid != oid
     {
-        return defined_name(context, catalog, own.oid).map(|name| name + "[]");
+        return defined_name(context, catalog, definition.oid).map(|name| name + "[]");
     }
+
+    // A type needs its schema unless the search path finds it first.
     if let Some(known) =
         catalog.type_by_oid(oid).filter(|known| known.descriptor.definition.oid == oid)
     {
-        let own = &known.descriptor.definition;
-        let is_first = scope.type_schema(scope.path, &own.name) == Some(&own.schema);
+        let definition = &known.descriptor.definition;
+        let is_first = scope.type_schema(scope.path, &definition.name) == Some(&definition.schema);
         return Some(
             CatalogScope { path: if is_first { scope.path } else { &[] }, ..scope }
-                .qualified(&own.schema, &own.name),
+                .qualified(&definition.schema, &definition.name),
         );
     }
+
+    // The row type of a relation has the name of the relation.
     if let Some(relation) = catalog.relation_by_oid(oid) {
         if scope
             .type_schema(scope.path, relation.name())
-            .is_some_and(|own| own != relation.schema())
+            .is_some_and(|type_schema| type_schema != relation.schema())
         {
             return Some(
                 CatalogScope { path: &[], ..scope }.qualified(relation.schema(), relation.name()),

@@ -12,7 +12,7 @@ fn listed(source: &Source<'_>) -> impl Iterator<Item = (&'static OperatorClass, 
     let scope = super::scope(source.context, &source.catalog);
     let methods = Vec::from_iter(super::index_methods(&source.catalog, source.database));
     OperatorClass::all().filter_map(move |class| {
-        let (method, _) = methods.iter().find(|own| own.1 == class.method)?;
+        let (method, _) = methods.iter().find(|method| method.1 == class.method)?;
         Some((class, *method, source.namespace(scope.built_in_schema(class.oid)?)))
     })
 }
@@ -26,9 +26,10 @@ pub(crate) fn of_key(
     at: usize,
 ) -> u32 {
     let scope = super::scope(source.context, &source.catalog);
-    let class = index.class_for(method, table, at).filter(|own| scope.has_built_in(own.oid, None));
+    let class =
+        index.class_for(method, table, at).filter(|class| scope.has_built_in(class.oid, None));
     let ty = index.key_type(table, index.columns[at].column);
-    class.or_else(|| OperatorClass::default_of("btree", ty)).map_or(0, |own| own.oid)
+    class.or_else(|| OperatorClass::default_of("btree", ty)).map_or(0, |class| class.oid)
 }
 
 pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
@@ -46,7 +47,10 @@ pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
             .oid("opckeytype", class.stored)
             .done()
     };
-    listed(source).filter(|own| source.wants("oid", own.0.oid)).map(line).collect()
+    listed(source)
+        .filter(|listed_class| source.wants("oid", listed_class.0.oid))
+        .map(line)
+        .collect()
 }
 
 pub(crate) fn families(source: &Source<'_>) -> Vec<Row> {

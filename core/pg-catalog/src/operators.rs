@@ -41,7 +41,7 @@ pub(crate) struct BuiltInOperator {
 pub(crate) static OPERATORS: LazyLock<Vec<BuiltInOperator>> = LazyLock::new(|| {
     let mut all = of_extensions();
     all.extend(include_str!("operators.txt").lines().filter_map(BuiltInOperator::parse));
-    all.sort_by_key(|own| own.oid);
+    all.sort_by_key(|operator| operator.oid);
     all
 });
 
@@ -63,7 +63,7 @@ impl BuiltInOperator {
     }
 
     pub(crate) fn by_oid(oid: u32) -> Option<&'static Self> {
-        OPERATORS.get(OPERATORS.binary_search_by_key(&oid, |own| own.oid).ok()?)
+        OPERATORS.get(OPERATORS.binary_search_by_key(&oid, |operator| operator.oid).ok()?)
     }
 
     /// The left type of a prefix operator is 0.
@@ -74,53 +74,67 @@ impl BuiltInOperator {
 
 pub(crate) fn operators(source: &Source<'_>) -> Vec<Row> {
     let scope = super::scope(source.context, &source.catalog);
-    let listed = |oid| BuiltInOperator::by_oid(oid).map_or(0, |own| own.oid);
-    let line = |own: &BuiltInOperator| {
-        let [left, right] = own.operands();
+    let listed = |oid| BuiltInOperator::by_oid(oid).map_or(0, |operator| operator.oid);
+    let line = |operator: &BuiltInOperator| {
+        let [left, right] = operator.operands();
         source
             .line()
-            .oid("oid", own.oid)
-            .text("oprname", own.name)
+            .oid("oid", operator.oid)
+            .text("oprname", operator.name)
             .oid(
                 "oprnamespace",
-                source.namespace(scope.extension_schema(own.function.oid).unwrap_or(PG_CATALOG)),
+                source
+                    .namespace(scope.extension_schema(operator.function.oid).unwrap_or(PG_CATALOG)),
             )
             .oid("oprowner", SUPERUSER_OID)
             .text("oprkind", if left == 0 { "l" } else { "b" })
-            .bool("oprcanmerge", own.merges)
-            .bool("oprcanhash", own.hashes)
+            .bool("oprcanmerge", operator.merges)
+            .bool("oprcanhash", operator.hashes)
             .oid("oprleft", left)
             .oid("oprright", right)
-            .oid("oprresult", own.function.returns)
-            .oid("oprcom", listed(own.commutator))
-            .oid("oprnegate", listed(own.negator))
-            .oid("oprcode", own.function.oid)
+            .oid("oprresult", operator.function.returns)
+            .oid("oprcom", listed(operator.commutator))
+            .oid("oprnegate", listed(operator.negator))
+            .oid("oprcode", operator.function.oid)
             .done()
     };
-    OPERATORS.iter().filter(|own| scope.has_built_in(own.function.oid, None)).map(line).collect()
+    OPERATORS
+        .iter()
+        .filter(|operator| scope.has_built_in(operator.function.oid, None))
+        .map(line)
+        .collect()
 }
 
 fn of_extensions() -> Vec<BuiltInOperator> {
     let mut all = Vec::new();
-    for &function in
-        functions::all().iter().filter(|own| !own.internal && extension_of(own.oid).is_some())
+
+    // Each function of an extension lists its operators, or implies them by the end of its name.
+    // The OID of an operator is derived from that of its function.
+    for &function in functions::all()
+        .iter()
+        .filter(|function| !function.internal && extension_of(function.oid).is_some())
     {
-        let implied = IMPLIED
-            .iter()
-            .find(|own| function.operators.is_empty() && function.name.ends_with(own.0));
-        let names = (0..).zip(implied.map_or(function.operators, |own| own.1));
+        let implied = IMPLIED.iter().find(|suffix_operators| {
+            function.operators.is_empty() && function.name.ends_with(suffix_operators.0)
+        });
+        let names =
+            (0..).zip(implied.map_or(function.operators, |suffix_operators| suffix_operators.1));
         all.extend(names.map(|(at, name)| (function.oid - at * OID_STEP, *name, function)));
     }
+
+    // `pairs` lists symbols two by two. The partner has the other symbol of the pair, and the given types.
     let partner = |pairs: &str, name: &str, args: &[u32]| {
         let words = Vec::from_iter(pairs.split(' '));
-        let other = words[words.iter().position(|own| *own == name)? ^ 1];
-        all.iter().find(|own| own.1 == other && own.2.args == args).map(|own| own.0)
+        let other = words[words.iter().position(|word| *word == name)? ^ 1];
+        all.iter()
+            .find(|operator| operator.1 == other && operator.2.args == args)
+            .map(|operator| operator.0)
     };
     let one = |&(oid, name, function): &(u32, &'static str, &'static FunctionDef)| {
         let swapped = Vec::from_iter(function.args.iter().rev().copied());
         // A text and its pattern cannot change places.
-        let commutator =
-            partner(COMMUTATORS, name, &swapped).filter(|own| name != "~" || *own != oid);
+        let commutator = partner(COMMUTATORS, name, &swapped)
+            .filter(|partner_oid| name != "~" || *partner_oid != oid);
         let negator = partner(NEGATORS, name, function.args);
         let [commutator, negator] = [commutator, negator].map(Option::unwrap_or_default);
         BuiltInOperator {

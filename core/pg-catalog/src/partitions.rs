@@ -33,11 +33,19 @@ pub(crate) fn inherits(source: &Source<'_>) -> Vec<Row> {
                 .map(|(parent, number)| (table.oid, parent.oid, number)),
         );
         links.extend(
-            table.indexes.iter().filter_map(|own| Some((own.oid, table.original_of(own.oid)?, 1))),
+            table
+                .indexes
+                .iter()
+                .filter_map(|index| Some((index.oid, table.original_of(index.oid)?, 1))),
         );
     }
-    let line = |(own, parent, number)| {
-        source.line().oid("inhrelid", own).oid("inhparent", parent).int4("inhseqno", number).done()
+    let line = |(child, parent, number)| {
+        source
+            .line()
+            .oid("inhrelid", child)
+            .oid("inhparent", parent)
+            .int4("inhseqno", number)
+            .done()
     };
     links.into_iter().map(line).collect()
 }
@@ -47,26 +55,26 @@ pub(crate) fn partitioned(source: &Source<'_>) -> Vec<Row> {
     source
         .tables()
         .filter_map(|table| {
-            let own = table.partitioning.as_ref()?;
+            let partitioning = table.partitioning.as_ref()?;
             let of_keys = |oid: &dyn Fn(usize) -> u32| {
                 Datum::array(
                     DataType::Oid,
-                    (0..own.key.columns.len()).map(oid).map(Datum::Oid).collect(),
+                    (0..partitioning.key.columns.len()).map(oid).map(Datum::Oid).collect(),
                 )
             };
             Some(
                 source
                     .line()
                     .oid("partrelid", table.oid)
-                    .text("partstrat", &own.strategy.word()[..1])
+                    .text("partstrat", &partitioning.strategy.word()[..1])
                     .set(
                         "partclass",
                         of_keys(&|at| {
                             super::operator_classes::of_key(
                                 source,
-                                own.strategy.method(),
+                                partitioning.strategy.method(),
                                 table,
-                                &own.key,
+                                &partitioning.key,
                                 at,
                             )
                         }),
@@ -74,16 +82,19 @@ pub(crate) fn partitioned(source: &Source<'_>) -> Vec<Row> {
                     .set(
                         "partcollation",
                         of_keys(&|at| {
-                            super::tuning::of_key(table, &own.key, at).collation.unwrap_or(0)
+                            super::tuning::of_key(table, &partitioning.key, at)
+                                .collation
+                                .unwrap_or(0)
                         }),
                     )
-                    .int2("partnatts", own.key.columns.len())
-                    .oid("partdefid", own.default_part().unwrap_or(0))
+                    .int2("partnatts", partitioning.key.columns.len())
+                    .oid("partdefid", partitioning.default_part().unwrap_or(0))
                     .set(
                         "partattrs",
                         Datum::array(
                             DataType::Int2,
-                            own.key
+                            partitioning
+                                .key
                                 .columns
                                 .iter()
                                 .map(|key| {
@@ -109,14 +120,14 @@ pub(crate) fn partition_key_text(
     _: &Catalog,
     table: &Rc<TableDescriptor>,
 ) -> Option<Datum> {
-    let own = table.partitioning.as_ref()?;
-    let keys = key_texts(context, table, own).into_iter().enumerate();
+    let partitioning = table.partitioning.as_ref()?;
+    let keys = key_texts(context, table, partitioning).into_iter().enumerate();
     Some(Datum::text(&format!(
         "{} ({})",
-        own.strategy.word().to_uppercase(),
+        partitioning.strategy.word().to_uppercase(),
         Vec::from_iter(keys.map(|(at, key)| key
-            + &super::tuning::collate_clause(context, &own.key, at)
-            + &super::definition::class_clause(context, table, &own.key, at)))
+            + &super::tuning::collate_clause(context, &partitioning.key, at)
+            + &super::definition::class_clause(context, table, &partitioning.key, at)))
         .join(", ")
     )))
 }
@@ -124,21 +135,22 @@ pub(crate) fn partition_key_text(
 fn key_texts(
     context: &ExecContext,
     table: &Rc<TableDescriptor>,
-    own: &Partitioning,
+    partitioning: &Partitioning,
 ) -> Vec<String> {
-    own.key
+    partitioning
+        .key
         .columns
         .iter()
-        .map(|key| super::definition::key(context, table, &own.key, key, false))
+        .map(|key| super::definition::key(context, table, &partitioning.key, key, false))
         .collect()
 }
 
 /// `pg_class.relpartbound`.
 pub(crate) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
     let table = catalog.parent_of(part)?;
-    let own = table.partitioning.as_ref()?;
+    let partitioning = table.partitioning.as_ref()?;
     let shown = |at: usize, value: &Datum| {
-        literal(value, own.key.key_type(table, own.key.columns[at].column))
+        literal(value, partitioning.key.key_type(table, partitioning.key.columns[at].column))
     };
     let end = |end: &[RangeEnd<Datum>]| {
         Vec::from_iter(end.iter().enumerate().map(|(at, end)| match end {
@@ -148,7 +160,7 @@ pub(crate) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Da
         }))
         .join(", ")
     };
-    Some(Datum::text(&match own.bound_of(part.oid)? {
+    Some(Datum::text(&match partitioning.bound_of(part.oid)? {
         PartitionBound::Default => "DEFAULT".to_owned(),
         PartitionBound::List(values) => format!(
             "FOR VALUES IN ({})",
@@ -166,11 +178,11 @@ pub(crate) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Da
 pub fn literal(value: &Datum, ty: &DataType) -> String {
     match value {
         Datum::Null => "NULL".to_owned(),
-        Datum::Bool(own) => own.to_string(),
+        Datum::Bool(is_true) => is_true.to_string(),
         // The label may have been renamed.
-        Datum::Enum(own)
+        Datum::Enum(enum_value)
             if let DataType::Enum(ty) = ty
-                && let Ok(now) = ty.at(own.place) =>
+                && let Ok(now) = ty.at(enum_value.place) =>
         {
             format!("'{}'", now.label.replace('\'', "''"))
         }
@@ -188,10 +200,10 @@ pub fn constraint_text(
     let mut all = Vec::new();
     for part in catalog.ancestors(part) {
         if let Some(table) = catalog.parent_of(part)
-            && let Some(own) = &table.partitioning
+            && let Some(partitioning) = &table.partitioning
         {
             let shown = &|at: usize, value: &Datum| {
-                let ty = own.key.key_type(table, own.key.columns[at].column);
+                let ty = partitioning.key.key_type(table, partitioning.key.columns[at].column);
                 match literal(value, ty) {
                     text if text.starts_with('\'') => {
                         format!("{text}::{}", type_name(context, catalog, ty))
@@ -201,10 +213,10 @@ pub fn constraint_text(
             };
             all.splice(
                 ..0,
-                BoundText { keys: key_texts(context, table, own), shown }.conditions(
+                BoundText { keys: key_texts(context, table, partitioning), shown }.conditions(
                     table.oid,
-                    own,
-                    own.bound_of(part.oid)?,
+                    partitioning,
+                    partitioning.bound_of(part.oid)?,
                 ),
             );
         }
@@ -230,7 +242,7 @@ impl BoundText<'_> {
     fn conditions(
         &self,
         oid: u32,
-        own: &Partitioning,
+        partitioning: &Partitioning,
         bound: &PartitionBound<Datum>,
     ) -> Vec<String> {
         let are_set = || self.keys.iter().map(|key| format!("({key} IS NOT NULL)"));
@@ -241,12 +253,15 @@ impl BoundText<'_> {
                 "satisfies_hash_partition('{oid}'::oid, {modulus}, {remainder}, {})",
                 self.keys.join(", ")
             )],
-            PartitionBound::Default if own.parts.len() == 1 => Vec::new(),
+            PartitionBound::Default if partitioning.parts.len() == 1 => Vec::new(),
             PartitionBound::Default => {
-                let (mut values, mut ranges) = (Vec::new(), Vec::new());
-                for other in &own.parts {
+                let mut values = Vec::new();
+                let mut ranges = Vec::new();
+                for other in &partitioning.parts {
                     match &other.bound {
-                        PartitionBound::List(own) => values.extend_from_slice(own),
+                        PartitionBound::List(listed_values) => {
+                            values.extend_from_slice(listed_values)
+                        }
                         PartitionBound::Range(low, high) => {
                             ranges.push(joined(self.within(low, high), " AND "))
                         }
@@ -267,11 +282,9 @@ impl BoundText<'_> {
     }
 
     fn among(&self, values: &[Datum]) -> String {
-        let (key, texts) = (
-            &self.keys[0],
-            Vec::from_iter(
-                values.iter().filter(|value| !value.is_null()).map(|value| (self.shown)(0, value)),
-            ),
+        let key = &self.keys[0];
+        let texts = Vec::from_iter(
+            values.iter().filter(|value| !value.is_null()).map(|value| (self.shown)(0, value)),
         );
         let test = match texts.as_slice() {
             [] => None,
@@ -335,8 +348,8 @@ fn parent(catalog: &Catalog, oid: u32) -> Option<u32> {
 
 /// Returns a table or index and those above it.
 fn path(catalog: &Catalog, oid: u32) -> impl Iterator<Item = u32> {
-    std::iter::successors(table_in_tree(catalog, oid).map(|_| oid), move |own| {
-        parent(catalog, *own)
+    std::iter::successors(table_in_tree(catalog, oid).map(|_| oid), move |child| {
+        parent(catalog, *child)
     })
 }
 
@@ -355,17 +368,21 @@ pub(crate) fn tree(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
     let catalog = &*context.catalog()?;
     let Some(table) = table_in_tree(catalog, oid) else { return Ok(Datum::Null) };
     let mut all = Vec::from_iter(catalog.partition_tree(table).filter_map(|part| {
-        let own = if table.oid == oid {
+        let member_oid = if table.oid == oid {
             part.oid
         } else {
             part.indexes[catalog.index_in(part, oid)?].oid
         };
-        Some((path(catalog, own).position(|above| above == oid)?, own, part.partitioning.is_none()))
+        Some((
+            path(catalog, member_oid).position(|above| above == oid)?,
+            member_oid,
+            part.partitioning.is_none(),
+        ))
     }));
     all.sort_unstable();
-    let row = |(level, own, is_leaf): (usize, u32, bool)| {
-        let parent = parent(catalog, own).map_or(Datum::Null, Datum::Oid);
-        [Datum::Oid(own), parent, Datum::Bool(is_leaf), Datum::Int4(level as i32)]
+    let row = |(level, member_oid, is_leaf): (usize, u32, bool)| {
+        let parent = parent(catalog, member_oid).map_or(Datum::Null, Datum::Oid);
+        [Datum::Oid(member_oid), parent, Datum::Bool(is_leaf), Datum::Int4(level as i32)]
     };
     Ok(Datum::array(DataType::Unknown, all.into_iter().flat_map(row).collect()))
 }
@@ -378,18 +395,18 @@ pub(crate) fn partition_of(
     row: &[Datum],
 ) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
-    let named = catalog.table_by_oid(oid).filter(|own| own.columns.len() == row.len());
+    let named = catalog.table_by_oid(oid).filter(|table| table.columns.len() == row.len());
     while let Some(table) = catalog.table_by_oid(oid)
-        && let Some(own) = &table.partitioning
+        && let Some(partitioning) = &table.partitioning
     {
         let row = &named.map_or_else(|| row.to_vec(), |named| table.row_from(named, row));
-        let bound = bind_index(table, &own.key, &super::scope(context, &catalog))?;
+        let bound = bind_index(table, &partitioning.key, &super::scope(context, &catalog))?;
         let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
             Some(at) => eval(&bound.expressions[usize::from(at)], row, evaluation),
             None => Ok(row.get(usize::from(key.column)).cloned().unwrap_or_default()),
         };
-        let Some(part) =
-            own.find(&own.key.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?)
+        let Some(part) = partitioning
+            .find(&partitioning.key.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?)
         else {
             return Ok(Datum::Null);
         };
@@ -407,7 +424,7 @@ impl RowBuilder {
         column: &ColumnDescriptor,
     ) -> Self {
         let count =
-            catalog.parents(table).filter(|own| own.ordinal(&column.name).is_some()).count();
+            catalog.parents(table).filter(|parent| parent.ordinal(&column.name).is_some()).count();
         self.bool(
             "attislocal",
             table.parent.is_none() && !table.inheritance.columns.contains(&column.id),
@@ -422,7 +439,8 @@ impl RowBuilder {
         table: &TableDescriptor,
         check: &CheckDescriptor,
     ) -> Self {
-        let count = catalog.parents(table).filter(|own| own.passes_check(&check.name)).count();
+        let count =
+            catalog.parents(table).filter(|parent| parent.passes_check(&check.name)).count();
         self.bool(
             "conislocal",
             count == 0 || table.parent.is_none() && !table.inheritance.checks.contains(&check.oid),

@@ -33,20 +33,24 @@ pub(crate) fn current_schemas(context: &ExecContext, with_implicit: bool) -> Out
 }
 
 pub(crate) fn temporary_schema(context: &ExecContext) -> Outcome {
-    let own = context.facts.temporary.schema();
-    let schema = context.catalog()?.schema(context.facts.database.oid, &own);
+    let schema_name = context.facts.temporary.schema();
+    let schema = context.catalog()?.schema(context.facts.database.oid, &schema_name);
     Ok(Datum::Oid(schema.map_or(0, |schema| schema.oid)))
 }
 
 pub(crate) fn is_foreign_temporary_schema(context: &ExecContext, oid: u32) -> Outcome {
-    let (catalog, own) = (context.catalog()?, context.facts.temporary.schema());
+    let catalog = context.catalog()?;
+    let session_schema = context.facts.temporary.schema();
     let found = catalog.schemas(context.facts.database.oid).find(|schema| schema.oid == oid);
-    Ok(Datum::Bool(found.is_some_and(|schema| is_temporary(&schema.name) && schema.name != own)))
+    Ok(Datum::Bool(
+        found.is_some_and(|schema| is_temporary(&schema.name) && schema.name != session_schema),
+    ))
 }
 
 /// Returns the schemas of the search path that exist.
 fn existing_path(context: &ExecContext) -> Result<Vec<String>, SqlError> {
-    let (catalog, database) = (context.catalog()?, context.facts.database.oid);
+    let catalog = context.catalog()?;
+    let database = context.facts.database.oid;
     let path = context.path(&catalog).iter();
     Ok(path.filter(|schema| catalog.has_schema(database, schema)).cloned().collect())
 }

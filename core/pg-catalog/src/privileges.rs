@@ -93,22 +93,25 @@ fn exists(
     let (name, columns): (&str, Vec<(i16, &str)>) =
         match (catalog.relation_by_oid(oid), super::views::by_oid(oid)) {
             (Some(Relation::Sequence(_)), _) => return Ok(true),
-            (Some(own), _) => (own.name(), catalog.column_names(oid)),
-            (None, Some(own)) => {
-                (own.name, (1..).zip(own.columns.iter().map(|(name, _)| *name)).collect())
-            }
+            (Some(relation), _) => (relation.name(), catalog.column_names(oid)),
+            (None, Some(system_view)) => (
+                system_view.name,
+                (1..).zip(system_view.columns.iter().map(|(name, _)| *name)).collect(),
+            ),
             (None, None) => return Ok(catalog.type_by_oid(oid).is_some()),
         };
     match (kind, column.as_str()) {
         (Inquired::Sequence, _) => {
             Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")))
         }
-        (Inquired::Column, Some(column)) if columns.iter().all(|(_, own)| *own != column) => {
+        (Inquired::Column, Some(column))
+            if columns.iter().all(|(_, column_name)| *column_name != column) =>
+        {
             let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
             Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message))
         }
         (Inquired::Column, None) => {
-            Ok(columns.iter().any(|(own, _)| column.as_i64() == Some(i64::from(*own))))
+            Ok(columns.iter().any(|(number, _)| column.as_i64() == Some(i64::from(*number))))
         }
         _ => Ok(true), // needs no column
     }
@@ -145,7 +148,8 @@ pub(crate) fn find(context: &ExecContext, kind: Inquired, given: &Datum) -> Resu
 }
 
 pub(crate) fn row_security_active(context: &ExecContext, table: &Datum) -> Outcome {
-    let (catalog, table) = (context.catalog()?, find(context, Inquired::Table, table)?);
+    let catalog = context.catalog()?;
+    let table = find(context, Inquired::Table, table)?;
     Ok(Datum::Bool(context.authority(&catalog).policies(table).is_some()))
 }
 
@@ -153,15 +157,17 @@ pub(crate) fn row_security_active(context: &ExecContext, table: &Datum) -> Outco
 pub(crate) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outcome {
     let catalog = context.catalog()?;
     let mut authority = context.authority(&catalog);
+
+    // Without a role in the arguments, the current role is tested.
     let (role, args) = args.split_at(args.len() - if kind == Inquired::Column { 3 } else { 2 });
     if let [role] = role {
         authority.role = find(context, Inquired::Role, role)?;
     }
     let oid = find(context, kind, &args[0])?;
-    let (object, mut holds) = (
-        catalog.secured(authority.database, oid),
-        kind == Inquired::Role && authority.is_superuser(),
-    );
+
+    // The result is true if the role holds any of the listed privileges.
+    let object = catalog.secured(authority.database, oid);
+    let mut holds = kind == Inquired::Role && authority.is_superuser();
     for word in args[args.len() - 1].as_str().unwrap_or_default().split(',').map(str::trim) {
         let lower = word.to_lowercase();
         let plain =
@@ -192,6 +198,7 @@ pub(crate) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outc
         let right = privilege::named(plain)
             .filter(|right| right & kind.rights() != 0)
             .ok_or_else(unknown)?;
+        // An object or a column that does not exist gives NULL.
         if !exists(context, kind, oid, &args[1])? {
             return Ok(Datum::Null);
         }
@@ -206,6 +213,7 @@ pub(crate) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outc
         if object.is_none() && FIRST_USER_OID <= oid {
             return Ok(Datum::Null);
         }
+        // If `plain` differs from `lower`, the test is for the grant option.
         holds |= authority.is_superuser()
             || if plain == lower {
                 authority.authorize(operation, oid).is_ok()

@@ -27,7 +27,10 @@ fn published<'a>(
     publication: &'a Publication,
 ) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, Publishing<'a>)> {
     catalog.tables(database).filter_map(|table| {
-        Some((table, catalog.publishing(publication, table).filter(|own| own.level == 0)?))
+        Some((
+            table,
+            catalog.publishing(publication, table).filter(|publishing| publishing.level == 0)?,
+        ))
     })
 }
 
@@ -38,13 +41,13 @@ fn restrictions(
     context: &ExecContext,
 ) -> [Datum; 2] {
     let numbers = entry
-        .filter(|own| !own.columns.is_empty())
-        .map(|own| own.columns.iter().map(|id| Datum::Int2(*id as i16 + 1)));
+        .filter(|entry| !entry.columns.is_empty())
+        .map(|entry| entry.columns.iter().map(|id| Datum::Int2(*id as i16 + 1)));
     let filter = entry
         .and_then(PublicationEntry::filter)
-        .map(|own| Datum::text(&over_table(context, table, &own, false)));
+        .map(|condition| Datum::text(&over_table(context, table, &condition, false)));
     [numbers.map(|all| Datum::array(DataType::Int2, all.collect())), filter]
-        .map(|own| own.unwrap_or(Datum::Null))
+        .map(|value| value.unwrap_or(Datum::Null))
 }
 
 /// Collects the rows that a function returns for each publication of the database.
@@ -118,13 +121,14 @@ pub(crate) async fn published_tables(source: &Source<'_>) -> Vec<Row> {
 
 /// Returns the rows of `pg_get_publication_tables` as three values each.
 pub(crate) fn tables(context: &ExecContext, name: &str) -> Outcome {
-    let (catalog, database) = (context.catalog()?, &context.facts.database);
-    let own = catalog
+    let catalog = context.catalog()?;
+    let database = &context.facts.database;
+    let publication = catalog
         .publications(&database.name)
         .iter()
-        .find(|own| own.name == name)
+        .find(|publication| publication.name == name)
         .ok_or_else(|| no_publication(name))?;
-    let values = published(&catalog, database.oid, own).flat_map(|(table, how)| {
+    let values = published(&catalog, database.oid, publication).flat_map(|(table, how)| {
         [Datum::Oid(table.oid)].into_iter().chain(restrictions(how.entry, table, context))
     });
     Ok(Datum::array(DataType::Unknown, values.collect()))
@@ -134,48 +138,57 @@ pub(crate) fn identity_index(context: &ExecContext, oid: u32) -> Outcome {
     Ok(context
         .catalog()?
         .table_by_oid(oid)
-        .and_then(|own| own.identity_index())
-        .map_or(Datum::Null, |own| Datum::Oid(own.oid)))
+        .and_then(|table| table.identity_index())
+        .map_or(Datum::Null, |index| Datum::Oid(index.oid)))
 }
 
 /// `pg_replication_slots` and `pg_stat_replication`. They show the present state in each transaction but a stale one.
 pub(crate) async fn slots(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
-    let (services, txn) = (&source.context.services, &source.context.open.txn);
+    let services = &source.context.services;
+    let txn = &source.context.open.txn;
     let fresh = if txn.is_stale() { None } else { Some(slots::begin(services).await?) };
     let all = ReplicationSlots::read(fresh.as_ref().unwrap_or(txn)).await?.0;
-    let sessions = if all.values().any(|own| own.holder.is_some()) {
+
+    // Ask the nodes for their sessions only if a slot has a holder.
+    let sessions = if all.values().any(|slot| slot.holder.is_some()) {
         services.all_sessions().await
     } else {
         Vec::new()
     };
-    let lines = all.iter().filter_map(|(name, own)| {
+    let lines = all.iter().filter_map(|(name, slot)| {
+        // `pg_stat_replication` has only the slots whose session is streaming.
         if source.view.name == "pg_stat_replication" {
             return Some(sender(
                 source,
-                own,
-                own.session(&sessions).filter(|own| own.query.starts_with("START_REPLICATION"))?,
+                slot,
+                slot.session(&sessions)
+                    .filter(|session| session.query.starts_with("START_REPLICATION"))?,
             ));
         }
-        let line = match own.database {
+        let line = match slot.database {
             0 => source.line().text("slot_type", "physical").set("datoid", Datum::Null),
             oid => source
                 .line()
                 .text("plugin", "pgoutput")
                 .text("slot_type", "logical")
                 .oid("datoid", oid)
-                .text("database", &source.catalog.databases().find(|own| own.oid == oid)?.name),
+                .text(
+                    "database",
+                    &source.catalog.databases().find(|database| database.oid == oid)?.name,
+                ),
         };
         let position_unless =
-            |phase| if own.phase == phase { Datum::Null } else { lsn(own.confirmed) };
-        let process = own.session(&sessions).map(|own| Datum::Int4(own.process.cast_signed()));
+            |phase| if slot.phase == phase { Datum::Null } else { lsn(slot.confirmed) };
+        let process =
+            slot.session(&sessions).map(|session| Datum::Int4(session.process.cast_signed()));
         let line = line
             .text("slot_name", name)
-            .bool("temporary", own.is_temporary)
+            .bool("temporary", slot.is_temporary)
             .bool("active", process.is_some())
             .set("active_pid", process.unwrap_or(Datum::Null))
             .set("restart_lsn", position_unless(SlotPhase::Lost))
             .set("confirmed_flush_lsn", position_unless(SlotPhase::Starting))
-            .text("wal_status", if own.phase == SlotPhase::Lost { "lost" } else { "reserved" });
+            .text("wal_status", if slot.phase == SlotPhase::Lost { "lost" } else { "reserved" });
         Some(
             ["xmin", "catalog_xmin", "safe_wal_size"]
                 .into_iter()
@@ -193,7 +206,7 @@ fn sender(source: &Source<'_>, slot: &ReplicationSlot, session: &SessionView) ->
         .security
         .roles
         .get(&session.role)
-        .map_or(Datum::Null, |own| Datum::text(&own.name));
+        .map_or(Datum::Null, |role| Datum::text(&role.name));
     let line = RowBuilder::nulls(source.view)
         .int4("pid", session.process.cast_signed())
         .oid("usesysid", session.role)

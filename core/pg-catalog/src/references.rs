@@ -210,6 +210,8 @@ pub(crate) fn definition(context: &ExecContext, catalog: &Catalog, oid: u32) -> 
         relation_name(context, catalog, &Relation::Table(Rc::clone(parent))),
         names(parent, &key.referenced),
     );
+
+    // Append the clauses that differ from the defaults.
     if key.match_full {
         text.push_str(" MATCH FULL");
     }

@@ -24,6 +24,7 @@ use shardforge_value::types::DataType;
 const HEAP: u32 = 2;
 
 pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
+    // Set the columns that all relations share, then those of the relation's kind.
     let line = |relation: &Relation| {
         let (rows, pages) = rows_and_pages(source.context, relation);
         let line = source
@@ -75,8 +76,10 @@ pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
         }
         .done()
     };
-    let own = source.relations().map(line);
-    own.chain(system::classes(source)).chain(super::types::classes(source)).collect()
+
+    // System views and composite types follow the relations of users.
+    let user_rows = source.relations().map(line);
+    user_rows.chain(system::classes(source)).chain(super::types::classes(source)).collect()
 }
 
 /// A column of a table, index or sequence, for `pg_attribute`.
@@ -122,6 +125,7 @@ pub(crate) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> RowBu
 }
 
 pub(crate) async fn attributes(source: &Source<'_>) -> Vec<Row> {
+    // The columns of system views and of composite types come first.
     let mut rows: Vec<Row> =
         system::attributes(source).chain(super::types::attributes(source)).collect();
     for relation in source.relations() {
@@ -136,6 +140,7 @@ pub(crate) async fn attributes(source: &Source<'_>) -> Vec<Row> {
             rows.push(attribute(source, &attribute_of).done());
         };
         match relation {
+            // The number of a column is its id plus one. Dropped columns keep their rows.
             Relation::Table(table) => {
                 for column in &table.columns {
                     let described = Attribute {
@@ -190,16 +195,22 @@ fn index_attributes(
     let mut words = all.iter().map(String::as_str);
     let keys = index.declared_keys(table).enumerate().map(|(at, key)| {
         let column = table.columns.get(usize::from(key));
-        let name = column.map(|own| own.name.as_str()).or_else(|| words.next()).unwrap_or_default();
+        let name =
+            column.map(|column| column.name.as_str()).or_else(|| words.next()).unwrap_or_default();
         (name, index.key_type(table, key), super::tuning::of_key(table, index, at))
     });
     let included = index.options.include.iter().filter_map(|id| table.column_by_id(*id));
-    let all = keys.chain(included.map(|own| (&*own.name, &own.ty, own.tuning.inherited())));
+    let all =
+        keys.chain(included.map(|column| (&*column.name, &column.ty, column.tuning.inherited())));
     all.zip(1..)
         .map(|((name, ty, tuning), number)| {
-            let (relation, not_null, has_default, generated) = (index.oid, false, false, None);
-            let own = Attribute { relation, number, name, ty, not_null, has_default, generated };
-            attribute(source, &own).tuned_column(&tuning).done()
+            let relation = index.oid;
+            let not_null = false;
+            let has_default = false;
+            let generated = None;
+            let described =
+                Attribute { relation, number, name, ty, not_null, has_default, generated };
+            attribute(source, &described).tuned_column(&tuning).done()
         })
         .collect()
 }
@@ -260,10 +271,12 @@ fn key_numbers<'a>(
 
 pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
     let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+        // `indkey` has the key columns, then the included ones.
         let keys =
             key_numbers(table, index).chain(index.options.include.iter().map(|id| attnum(*id)));
         let shown = |text| definition::over_table(source.context, table, text, false);
         let expressions: Vec<_> = index.declared_expressions(table).map(shown).collect();
+        // In `indoption`, bit 0 means DESC and bit 1 means NULLS FIRST.
         let options = index
             .columns
             .iter()
@@ -383,7 +396,8 @@ pub(crate) fn each_sequence<'a>(
 
 /// Returns the last value of a sequence. It is NULL before the first one, and if the role may not use the sequence.
 async fn last_value(source: &Source<'_>, sequence: &SequenceDescriptor) -> Result<Datum, SqlError> {
-    let (services, rights) = (&source.context.services, privilege::SELECT | privilege::USAGE);
+    let services = &source.context.services;
+    let rights = privilege::SELECT | privilege::USAGE;
     let authority = source.context.authority(&source.catalog);
     if authority.authorize(Operation::Whole(rights), sequence.oid).is_err() {
         return Ok(Datum::Null);
@@ -394,6 +408,7 @@ async fn last_value(source: &Source<'_>, sequence: &SequenceDescriptor) -> Resul
 }
 
 pub(crate) async fn sequences(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    // This serves `pg_sequence` and `pg_sequences`. Only the second one reads the last value.
     let plain = source.view.name == "pg_sequence";
     let line = |sequence: &SequenceDescriptor, last: Datum| {
         if plain {
@@ -498,7 +513,7 @@ fn dropped(source: &Source<'_>, table: u32, number: usize) -> Row {
 /// `pg_matviews`
 pub(crate) async fn materialized_views(source: &Source<'_>) -> Vec<Row> {
     let line = |table: &Rc<TableDescriptor>| {
-        let own = table.materialized.as_ref()?;
+        let materialized = table.materialized.as_ref()?;
         Some(
             source
                 .line()
@@ -506,10 +521,10 @@ pub(crate) async fn materialized_views(source: &Source<'_>) -> Vec<Row> {
                 .text("matviewname", &table.name)
                 .text("matviewowner", &owner(source, table.owner))
                 .bool("hasindexes", !table.indexes.is_empty())
-                .bool("ispopulated", own.is_populated)
+                .bool("ispopulated", materialized.is_populated)
                 .text(
                     "definition",
-                    &definition::view(source.context, &source.catalog, &own.view, false),
+                    &definition::view(source.context, &source.catalog, &materialized.view, false),
                 )
                 .done(),
         )
@@ -554,5 +569,5 @@ fn has_triggers(source: &Source<'_>, table: &TableDescriptor) -> bool {
 
 fn has_storage(relation: &Relation) -> bool {
     !matches!(relation, Relation::View(_))
-        && relation.base_table().is_none_or(|own| own.partitioning.is_none())
+        && relation.base_table().is_none_or(|table| table.partitioning.is_none())
 }

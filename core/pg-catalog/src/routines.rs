@@ -49,8 +49,10 @@ fn declared_type(context: &ExecContext, ty: &DataType, domain: Option<u32>) -> S
 
 /// Returns the name of a routine with the types of its input parameters.
 pub fn routine_signature(context: &ExecContext, routine: &RoutineDescriptor) -> String {
-    let types: Vec<_> =
-        routine.inputs().map(|own| declared_type(context, &own.ty, own.domain)).collect();
+    let types: Vec<_> = routine
+        .inputs()
+        .map(|parameter| declared_type(context, &parameter.ty, parameter.domain))
+        .collect();
     format!(
         "{}({})",
         names::name_of(context, &DataType::Regproc, routine.oid).unwrap_or_default(),
@@ -71,12 +73,13 @@ fn mode(mode: ParameterMode) -> (&'static str, &'static str) {
 
 /// The rows of `pg_proc`.
 pub(crate) fn routines(source: &Source<'_>) -> Vec<Row> {
-    let line = |own: &Rc<RoutineDescriptor>| {
-        let (options, all) = (&own.options, &own.parameters);
+    let line = |routine: &Rc<RoutineDescriptor>| {
+        let options = &routine.options;
+        let all = &routine.parameters;
         let list = |is_needed: bool, ty, item: fn(&RoutineParameter) -> Datum| {
             if is_needed { Datum::array(ty, all.iter().map(item).collect()) } else { Datum::Null }
         };
-        let has_modes = all.iter().any(|own| own.mode != ParameterMode::In);
+        let has_modes = all.iter().any(|parameter| parameter.mode != ParameterMode::In);
         let path = options.search_path.iter().map(|path| format!("search_path={path}"));
         let settings = options
             .clauses
@@ -84,38 +87,42 @@ pub(crate) fn routines(source: &Source<'_>) -> Vec<Row> {
             .iter()
             .map(|(name, value)| format!("{}={value}", Settings::spelling(name)));
         let settings = path.chain(settings).map(|text| Datum::text(&text)).collect();
-        with_code(source, own)
-            .oid("oid", own.oid)
-            .text("proname", &own.name)
-            .oid("pronamespace", source.namespace(&own.schema))
-            .oid("proowner", own.owner)
-            .oid("prolang", language(own).0)
-            .text("prokind", &own.kind()[..1])
+        with_code(source, routine)
+            .oid("oid", routine.oid)
+            .text("proname", &routine.name)
+            .oid("pronamespace", source.namespace(&routine.schema))
+            .oid("proowner", routine.owner)
+            .oid("prolang", language(routine).0)
+            .text("prokind", &routine.kind()[..1])
             .bool("prosecdef", options.security_definer)
             .bool("proisstrict", options.strict)
             .bool("proretset", options.returns_set)
             .text("provolatile", &options.volatility.to_string())
             .text("proparallel", &options.parallel.to_string())
-            .int2("pronargs", own.signature().count())
-            .int2("pronargdefaults", all.iter().flat_map(|own| &own.default).count())
-            .oid("prorettype", own.domain.unwrap_or(own.returns.oid()))
+            .int2("pronargs", routine.signature().count())
+            .int2("pronargdefaults", all.iter().flat_map(|parameter| &parameter.default).count())
+            .oid("prorettype", routine.domain.unwrap_or(routine.returns.oid()))
             .set(
                 "proargtypes",
-                Datum::array(DataType::Oid, own.declared_oids().map(Datum::Oid).collect()),
+                Datum::array(DataType::Oid, routine.declared_oids().map(Datum::Oid).collect()),
             )
             .set(
                 "proallargtypes",
-                list(has_modes, DataType::Oid, |own| Datum::Oid(own.declared_oid())),
+                list(has_modes, DataType::Oid, |parameter| Datum::Oid(parameter.declared_oid())),
             )
             .set(
                 "proargmodes",
-                list(has_modes, DataType::InternalChar, |own| Datum::text(mode(own.mode).0)),
+                list(has_modes, DataType::InternalChar, |parameter| {
+                    Datum::text(mode(parameter.mode).0)
+                }),
             )
             .set(
                 "proargnames",
-                list(all.iter().any(|own| !own.name.is_empty()), DataType::Text, |own| {
-                    Datum::text(&own.name)
-                }),
+                list(
+                    all.iter().any(|parameter| !parameter.name.is_empty()),
+                    DataType::Text,
+                    |parameter| Datum::text(&parameter.name),
+                ),
             )
             .set(
                 "proconfig",
@@ -130,28 +137,37 @@ pub(crate) fn routines(source: &Source<'_>) -> Vec<Row> {
     source
         .catalog
         .routines(source.database)
-        .filter(|own| own.form.is_callable())
+        .filter(|routine| routine.form.is_callable())
         .map(line)
         .collect()
 }
 
 /// Returns a row of `pg_proc` with the body, the defaults and the hints for the optimizer. `pg_get_expr` shows texts as they are.
-fn with_code(source: &Source<'_>, own: &RoutineDescriptor) -> RowBuilder {
-    let (options, all) = (&own.options, &own.parameters);
+fn with_code(source: &Source<'_>, routine: &RoutineDescriptor) -> RowBuilder {
+    let options = &routine.options;
+    let all = &routine.parameters;
     let number = |text: &Option<String>, usual: f32| {
         Datum::Float4(text.as_ref().and_then(|text| text.parse().ok()).unwrap_or(usual))
     };
     let defaults: Vec<_> = all
         .iter()
-        .filter_map(|own| {
-            Some(super::definition::value(source.context, own.default.as_ref()?, &own.ty, false))
+        .filter_map(|parameter| {
+            Some(super::definition::value(
+                source.context,
+                parameter.default.as_ref()?,
+                &parameter.ty,
+                false,
+            ))
         })
         .collect();
     source
         .line()
         .set(
             "procost",
-            number(&options.clauses.cost, if language(own).1 == "internal" { 1.0 } else { 100.0 }),
+            number(
+                &options.clauses.cost,
+                if language(routine).1 == "internal" { 1.0 } else { 100.0 },
+            ),
         )
         .set("prorows", number(&options.clauses.rows, if options.returns_set { 1e3 } else { 0.0 }))
         .bool("proleakproof", options.clauses.leakproof)
@@ -164,38 +180,40 @@ fn with_code(source: &Source<'_>, own: &RoutineDescriptor) -> RowBuilder {
             if defaults.is_empty() { Datum::Null } else { Datum::text(&defaults.join(", ")) },
         )
         .text("prosrc", "")
-        .text(if own.resolved.is_some() { "prosqlbody" } else { "prosrc" }, &options.body)
+        .text(if routine.resolved.is_some() { "prosqlbody" } else { "prosrc" }, &options.body)
 }
 
 fn each_trigger<'a>(
     source: &'a Source<'_>,
 ) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a TriggerDescriptor)> {
-    source.tables_and_views().flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
+    source
+        .tables_and_views()
+        .flat_map(|table| table.triggers.iter().map(move |trigger| (table, trigger)))
 }
 
 /// `pg_trigger`
 pub(crate) fn triggers(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, own): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
+    let line = |(table, trigger): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
         let arguments: Vec<u8> =
-            own.arguments.iter().flat_map(|text| text.bytes().chain([0])).collect();
+            trigger.arguments.iter().flat_map(|text| text.bytes().chain([0])).collect();
         source
             .line()
-            .oid("oid", own.oid)
+            .oid("oid", trigger.oid)
             .oid("tgrelid", table.oid)
-            .oid("tgparentid", table.original_of(own.oid).unwrap_or(0))
-            .text("tgname", &own.name)
-            .oid("tgfoid", own.function)
-            .oid("tgconstrrelid", own.clauses.referenced.unwrap_or(0))
-            .int2("tgtype", own.kind.0.into())
-            .text("tgenabled", &own.mode().to_string())
-            .oid("tgconstraint", if own.clauses.is_constraint { own.oid } else { 0 })
-            .bool("tgdeferrable", own.clauses.deferred.is_some())
-            .bool("tginitdeferred", own.clauses.deferred == Some(true))
-            .set("tgoldtable", transition(own, 0))
-            .set("tgnewtable", transition(own, 1))
-            .set("tgqual", condition(source, table, own))
-            .int2("tgnargs", own.arguments.len())
-            .set("tgattr", super::references::numbers(&own.columns))
+            .oid("tgparentid", table.original_of(trigger.oid).unwrap_or(0))
+            .text("tgname", &trigger.name)
+            .oid("tgfoid", trigger.function)
+            .oid("tgconstrrelid", trigger.clauses.referenced.unwrap_or(0))
+            .int2("tgtype", trigger.kind.0.into())
+            .text("tgenabled", &trigger.mode().to_string())
+            .oid("tgconstraint", if trigger.clauses.is_constraint { trigger.oid } else { 0 })
+            .bool("tgdeferrable", trigger.clauses.deferred.is_some())
+            .bool("tginitdeferred", trigger.clauses.deferred == Some(true))
+            .set("tgoldtable", transition(trigger, 0))
+            .set("tgnewtable", transition(trigger, 1))
+            .set("tgqual", condition(source, table, trigger))
+            .int2("tgnargs", trigger.arguments.len())
+            .set("tgattr", super::references::numbers(&trigger.columns))
             .set("tgargs", Datum::Bytea(arguments.into()))
             .done()
     };
@@ -203,11 +221,10 @@ pub(crate) fn triggers(source: &Source<'_>) -> Vec<Row> {
 }
 
 fn condition(source: &Source<'_>, table: &TableDescriptor, trigger: &TriggerDescriptor) -> Datum {
-    let text = trigger
-        .condition
-        .as_ref()
-        .map(|own| super::definition::trigger_condition(source.context, table, own, false));
-    text.map_or(Datum::Null, |own| Datum::text(&own))
+    let text = trigger.condition.as_ref().map(|stored_condition| {
+        super::definition::trigger_condition(source.context, table, stored_condition, false)
+    });
+    text.map_or(Datum::Null, |text| Datum::text(&text))
 }
 
 fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
@@ -216,42 +233,45 @@ fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
 
 /// The rows of `pg_constraint` for constraint triggers.
 pub(crate) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, own): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
+    let line = |(table, trigger): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
         source
             .line()
-            .oid("oid", own.oid)
-            .text("conname", &own.name)
+            .oid("oid", trigger.oid)
+            .text("conname", &trigger.name)
             .oid("connamespace", source.namespace(&table.schema))
             .text("contype", "t")
-            .bool("condeferrable", own.clauses.deferred.is_some())
-            .bool("condeferred", own.clauses.deferred == Some(true))
+            .bool("condeferrable", trigger.clauses.deferred.is_some())
+            .bool("condeferred", trigger.clauses.deferred == Some(true))
             .bool("convalidated", true)
             .bool("conislocal", true)
             .bool("connoinherit", true)
             .oid("conrelid", table.oid)
             .done()
     };
-    each_trigger(source).filter(|(_, own)| own.clauses.is_constraint).map(line).collect()
+    each_trigger(source).filter(|(_, trigger)| trigger.clauses.is_constraint).map(line).collect()
 }
 
 /// `information_schema.triggers`
 pub(crate) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
-    let (database, mut rows) = (&source.context.facts.database.name, Vec::new());
-    for (table, own) in each_trigger(source) {
-        for event in own.kind.events().filter(|event| *event != "TRUNCATE") {
+    let database = &source.context.facts.database.name;
+    let mut rows = Vec::new();
+    for (table, trigger) in each_trigger(source) {
+        for event in trigger.kind.events().filter(|event| *event != "TRUNCATE") {
+            // Triggers with the same event, level and timing fire in the order of their names.
             let earlier = table.triggers.iter().filter(|other| {
-                other.name <= own.name
+                other.name <= trigger.name
                     && (other.kind.level(), other.kind.timing())
-                        == (own.kind.level(), own.kind.timing())
-                    && other.kind.events().any(|it| it == event)
+                        == (trigger.kind.level(), trigger.kind.timing())
+                    && other.kind.events().any(|other_event| other_event == event)
             });
+            // Only the owner of the table gets the condition.
             let is_owner = source.permits(Operation::Own, table.oid);
             rows.push(
                 source
                     .line()
                     .text("trigger_catalog", database)
                     .text("trigger_schema", &table.schema)
-                    .text("trigger_name", &own.name)
+                    .text("trigger_name", &trigger.name)
                     .text("event_manipulation", event)
                     .text("event_object_catalog", database)
                     .text("event_object_schema", &table.schema)
@@ -259,13 +279,13 @@ pub(crate) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
                     .int4("action_order", earlier.count() as i32)
                     .set(
                         "action_condition",
-                        if is_owner { condition(source, table, own) } else { Datum::Null },
+                        if is_owner { condition(source, table, trigger) } else { Datum::Null },
                     )
-                    .text("action_statement", &action(source.context, own))
-                    .text("action_orientation", own.kind.level())
-                    .text("action_timing", own.kind.timing())
-                    .set("action_reference_old_table", transition(own, 0))
-                    .set("action_reference_new_table", transition(own, 1))
+                    .text("action_statement", &action(source.context, trigger))
+                    .text("action_orientation", trigger.kind.level())
+                    .text("action_timing", trigger.kind.timing())
+                    .set("action_reference_old_table", transition(trigger, 0))
+                    .set("action_reference_new_table", transition(trigger, 1))
                     .done(),
             );
         }
@@ -287,10 +307,10 @@ fn trigger_definition(
     context: &ExecContext,
     scope: CatalogScope<'_>,
     table: &TableDescriptor,
-    own: &TriggerDescriptor,
+    trigger: &TriggerDescriptor,
     pretty: bool,
 ) -> String {
-    let columns: Vec<_> = own
+    let columns: Vec<_> = trigger
         .columns
         .iter()
         .filter_map(|id| table.column_by_id(*id))
@@ -303,8 +323,8 @@ fn trigger_definition(
             event.to_owned()
         }
     };
-    let events = own.kind.events().map(event).collect::<Vec<_>>().join(" OR ");
-    let condition = own
+    let events = trigger.kind.events().map(event).collect::<Vec<_>>().join(" OR ");
+    let condition = trigger
         .condition
         .as_ref()
         .map(|text| {
@@ -314,28 +334,31 @@ fn trigger_definition(
             )
         })
         .unwrap_or_default();
-    let (name, on) = (identifier(&own.name), scope.qualified(&table.schema, &table.name));
-    let mut clauses = match own.clauses.deferred {
+    let name = identifier(&trigger.name);
+    let on = scope.qualified(&table.schema, &table.name);
+
+    // Build the clauses between the table and FOR EACH: FROM, deferral and transition tables.
+    let mut clauses = match trigger.clauses.deferred {
         Some(true) => " DEFERRABLE INITIALLY DEFERRED",
         Some(false) => " DEFERRABLE INITIALLY IMMEDIATE",
-        None if own.clauses.is_constraint => " NOT DEFERRABLE INITIALLY IMMEDIATE",
-        None if own.clauses.tables != [None, None] => " REFERENCING",
+        None if trigger.clauses.is_constraint => " NOT DEFERRABLE INITIALLY IMMEDIATE",
+        None if trigger.clauses.tables != [None, None] => " REFERENCING",
         None => "",
     }
     .to_owned();
-    for (word, name) in ["OLD", "NEW"].into_iter().zip(&own.clauses.tables) {
+    for (word, name) in ["OLD", "NEW"].into_iter().zip(&trigger.clauses.tables) {
         clauses.extend(name.iter().map(|name| format!(" {word} TABLE AS {}", identifier(name))));
     }
-    if let Some(from) = own.clauses.referenced.and_then(|oid| scope.catalog.table_by_oid(oid)) {
+    if let Some(from) = trigger.clauses.referenced.and_then(|oid| scope.catalog.table_by_oid(oid)) {
         let name = super::scope(context, scope.catalog).qualified(&from.schema, &from.name);
         clauses.insert_str(0, &format!(" FROM {name}"));
     }
-    let kind = if own.clauses.is_constraint { "CONSTRAINT TRIGGER" } else { "TRIGGER" };
+    let kind = if trigger.clauses.is_constraint { "CONSTRAINT TRIGGER" } else { "TRIGGER" };
     format!(
         "CREATE {kind} {name} {} {events} ON {on}{clauses} FOR EACH {}{condition} {}",
-        own.kind.timing(),
-        own.kind.level(),
-        action(context, own)
+        trigger.kind.timing(),
+        trigger.kind.level(),
+        action(context, trigger)
     )
 }
 
@@ -346,21 +369,27 @@ fn listed(
     of_table: bool,
     with_defaults: bool,
 ) -> String {
-    let item = |own: &RoutineParameter| {
-        let mode = if routine.options.is_procedure && own.mode == ParameterMode::In {
+    let item = |parameter: &RoutineParameter| {
+        let mode = if routine.options.is_procedure && parameter.mode == ParameterMode::In {
             "IN "
         } else {
-            mode(own.mode).1
+            mode(parameter.mode).1
         };
-        let name = if own.name.is_empty() { String::new() } else { identifier(&own.name) + " " };
-        let default = own.default.as_ref().filter(|_| with_defaults).map(|text| {
-            format!(" DEFAULT {}", super::definition::value(context, text, &own.ty, false))
+        let name = if parameter.name.is_empty() {
+            String::new()
+        } else {
+            identifier(&parameter.name) + " "
+        };
+        let default = parameter.default.as_ref().filter(|_| with_defaults).map(|text| {
+            format!(" DEFAULT {}", super::definition::value(context, text, &parameter.ty, false))
         });
-        let ty = declared_type(context, &own.ty, own.domain);
+        let ty = declared_type(context, &parameter.ty, parameter.domain);
         format!("{mode}{name}{ty}{}", default.unwrap_or_default())
     };
-    let all =
-        routine.parameters.iter().filter(|own| (own.mode == ParameterMode::Table) == of_table);
+    let all = routine
+        .parameters
+        .iter()
+        .filter(|parameter| (parameter.mode == ParameterMode::Table) == of_table);
     let all = Vec::from_iter(all.map(item));
     match routine.form.direct().filter(|_| !of_table).and_then(|at| all.split_at_checked(at)) {
         Some((direct, ordered)) => {
@@ -384,20 +413,22 @@ fn result(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> 
     })
 }
 
-fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String {
-    let options = &own.options;
+fn routine_definition(context: &ExecContext, routine: &RoutineDescriptor) -> String {
+    let options = &routine.options;
     let name = format!(
         "{} {}.{}",
-        own.kind().to_uppercase(),
-        identifier(&own.schema),
-        identifier(&own.name)
+        routine.kind().to_uppercase(),
+        identifier(&routine.schema),
+        identifier(&routine.name)
     );
     let mut lines =
-        vec![format!("CREATE OR REPLACE {name}({})", listed(context, own, false, true))];
-    lines.extend(result(context, own).map(|result| format!(" RETURNS {result}")));
-    lines.push(format!(" LANGUAGE {}", language(own).1));
-    let cost = options.clauses.cost.as_ref().map(|own| format!(" COST {own}"));
-    let rows = options.clauses.rows.as_ref().map(|own| format!(" ROWS {own}"));
+        vec![format!("CREATE OR REPLACE {name}({})", listed(context, routine, false, true))];
+    lines.extend(result(context, routine).map(|result| format!(" RETURNS {result}")));
+    lines.push(format!(" LANGUAGE {}", language(routine).1));
+
+    // The attributes that differ from the defaults share one line. The settings follow, one on each line.
+    let cost = options.clauses.cost.as_ref().map(|cost| format!(" COST {cost}"));
+    let rows = options.clauses.rows.as_ref().map(|rows| format!(" ROWS {rows}"));
     let flags = [
         (options.volatility == 'i', " IMMUTABLE"),
         (options.volatility == 's', " STABLE"),
@@ -411,7 +442,8 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
     ];
     lines.push(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, words)| *words).collect());
     if let Some(path) = &options.search_path {
-        let schemas = Vec::from_iter(search_path_of(path, "$user").iter().map(|it| quoted(it)));
+        let schemas =
+            Vec::from_iter(search_path_of(path, "$user").iter().map(|schema| quoted(schema)));
         let schemas = if schemas.is_empty() { quoted("") } else { schemas.join(", ") };
         lines.push(format!(" SET search_path TO {schemas}"));
     }
@@ -419,10 +451,14 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
         lines.push(format!(" SET {} TO {}", identifier(&Settings::spelling(name)), quoted(value)));
     }
     lines.retain(|line| !line.is_empty());
-    if let Some(body) = super::definition::body(context, own) {
+
+    // A body in the syntax of the SQL standard has no quotes.
+    if let Some(body) = super::definition::body(context, routine) {
         return format!("{}\n{}\n", lines.join("\n"), body);
     }
-    let mut quote = format!("${}", own.kind());
+
+    // Any other body gets a dollar quote that does not occur in it.
+    let mut quote = format!("${}", routine.kind());
     while options.body.contains(&quote) {
         quote.push_str(&"x".repeat(quote.len()));
     }
@@ -434,48 +470,51 @@ pub(crate) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>
     let scope = scope(context, &catalog);
     let scope = if pretty == Some(true) { scope } else { CatalogScope { path: &[], ..scope } };
     let table = catalog.table_of_part(scope.database, oid);
-    let found =
-        table.and_then(|table| Some((table, table.triggers.iter().find(|own| own.oid == oid)?)));
-    let text = found
-        .map(|(table, own)| trigger_definition(context, scope, table, own, pretty == Some(true)));
+    let found = table
+        .and_then(|table| Some((table, table.triggers.iter().find(|trigger| trigger.oid == oid)?)));
+    let text = found.map(|(table, trigger)| {
+        trigger_definition(context, scope, table, trigger, pretty == Some(true))
+    });
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }
 
 pub(crate) fn routine_text(context: &ExecContext, oid: u32) -> Outcome {
-    if let Some(own) = context.catalog()?.routine(oid).filter(|own| own.kind() == "aggregate") {
+    if let Some(routine) =
+        context.catalog()?.routine(oid).filter(|routine| routine.kind() == "aggregate")
+    {
         return Err(SqlError::new(
             sqlstate::WRONG_OBJECT_TYPE,
-            format!("\"{}\" is an aggregate function", own.name),
+            format!("\"{}\" is an aggregate function", routine.name),
         ));
     }
     if let Some(text) = super::signatures::built_in_definition(context, oid) {
         return Ok(Datum::text(&text));
     }
-    of_routine(context, oid, |own| Some(routine_definition(context, own)))
+    of_routine(context, oid, |routine| Some(routine_definition(context, routine)))
 }
 
 pub(crate) fn body_text(context: &ExecContext, oid: u32) -> Outcome {
-    of_routine(context, oid, |own| super::definition::body(context, own))
+    of_routine(context, oid, |routine| super::definition::body(context, routine))
 }
 
 pub(crate) fn result_text(context: &ExecContext, oid: u32) -> Outcome {
     if let Some([_, result]) = super::signatures::built_in_texts(context, oid) {
         return Ok(result);
     }
-    of_routine(context, oid, |own| result(context, own))
+    of_routine(context, oid, |routine| result(context, routine))
 }
 
 pub(crate) fn arguments_text(context: &ExecContext, oid: u32, with_defaults: bool) -> Outcome {
     if let Some([arguments, _]) = super::signatures::built_in_texts(context, oid) {
         return Ok(arguments);
     }
-    of_routine(context, oid, |own| Some(listed(context, own, false, with_defaults)))
+    of_routine(context, oid, |routine| Some(listed(context, routine, false, with_defaults)))
 }
 
 /// `pg_get_function_arg_default`. The first parameter has the number 1.
 pub(crate) fn argument_default(context: &ExecContext, oid: u32, number: i64) -> Outcome {
-    of_routine(context, oid, |own| {
-        let parameter = own.parameters.get(usize::try_from(number - 1).ok()?)?;
+    of_routine(context, oid, |routine| {
+        let parameter = routine.parameters.get(usize::try_from(number - 1).ok()?)?;
         Some(super::definition::value(context, parameter.default.as_ref()?, &parameter.ty, false))
     })
 }
@@ -486,6 +525,6 @@ fn of_routine(
     oid: u32,
     text: impl FnOnce(&RoutineDescriptor) -> Option<String>,
 ) -> Outcome {
-    let text = context.catalog()?.routine(oid).and_then(|own| text(own));
+    let text = context.catalog()?.routine(oid).and_then(|routine| text(routine));
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }

@@ -31,7 +31,9 @@ impl Source<'_> {
     /// Whether the role owns an object, or may perform an operation on it.
     pub(crate) fn permits(&self, operation: Operation, oid: u32) -> bool {
         let authority = self.context.authority(&self.catalog);
-        [Operation::Own, operation].into_iter().any(|own| authority.authorize(own, oid).is_ok())
+        [Operation::Own, operation]
+            .into_iter()
+            .any(|sufficient_operation| authority.authorize(sufficient_operation, oid).is_ok())
     }
 
     /// Whether this view of `information_schema` shows a relation or its column to the role.
@@ -60,7 +62,10 @@ fn yes(holds: bool) -> Datum {
 }
 
 pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
+    // The views of users have short column names, and list only the roles that can log in.
     let is_short = position(source, "usename").is_some();
+
+    // Only superusers get the password verifiers, and only in two views.
     let shows_verifiers = matches!(source.view.name, "pg_authid" | "pg_shadow")
         && source.context.authority(&source.catalog).is_superuser();
     let password = |role: &Principal| match &role.verifier {
@@ -69,14 +74,19 @@ pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
         None => Datum::Null,
     };
     let settings = |role: u32| {
-        let own =
-            source.catalog.settings.values().filter(|own| (own.role, own.database) == (role, 0));
-        let texts: Vec<_> =
-            own.map(|own| Datum::text(&format!("{}={}", own.name, own.value))).collect();
+        let role_settings = source
+            .catalog
+            .settings
+            .values()
+            .filter(|setting| (setting.role, setting.database) == (role, 0));
+        let texts: Vec<_> = role_settings
+            .map(|setting| Datum::text(&format!("{}={}", setting.name, setting.value)))
+            .collect();
         if texts.is_empty() { Datum::Null } else { Datum::array(DataType::Text, texts) }
     };
     let line = |role: &Rc<Principal>| {
-        let (own, name) = (&role.options, |long, short| if is_short { short } else { long });
+        let options = &role.options;
+        let name = |long, short| if is_short { short } else { long };
         source.line().each(
             source,
             [
@@ -84,17 +94,20 @@ pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
                 (name("rolname", "usename"), Datum::text(&role.name)),
                 (name("rolsuper", "usesuper"), Datum::Bool(role.superuser)),
                 (name("rolcreatedb", "usecreatedb"), Datum::Bool(role.create_database)),
-                (name("rolreplication", "userepl"), Datum::Bool(own.replication)),
-                (name("rolbypassrls", "usebypassrls"), Datum::Bool(own.bypasses_policies)),
+                (name("rolreplication", "userepl"), Datum::Bool(options.replication)),
+                (name("rolbypassrls", "usebypassrls"), Datum::Bool(options.bypasses_policies)),
                 (
                     name("rolvaliduntil", "valuntil"),
-                    own.valid_until.map_or(Datum::Null, Datum::Timestamptz),
+                    options.valid_until.map_or(Datum::Null, Datum::Timestamptz),
                 ),
                 (name("rolconfig", "useconfig"), settings(role.oid)),
-                ("rolinherit", Datum::Bool(!own.no_inherit)),
+                ("rolinherit", Datum::Bool(!options.no_inherit)),
                 ("rolcreaterole", Datum::Bool(role.create_role)),
                 ("rolcanlogin", Datum::Bool(role.login)),
-                ("rolconnlimit", Datum::Int4(own.connection_limit.map_or(-1, u32::cast_signed))),
+                (
+                    "rolconnlimit",
+                    Datum::Int4(options.connection_limit.map_or(-1, u32::cast_signed)),
+                ),
                 (name("rolpassword", "passwd"), password(role)),
             ],
         )
@@ -193,6 +206,8 @@ fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) 
     let name = |role: &u32| {
         Datum::text(source.catalog.security.roles.get(role).map_or("public", |role| &role.name))
     };
+
+    // The list has the columns of both `pg_policy` and `pg_policies`.
     source.line().each(
         source,
         [
@@ -223,11 +238,12 @@ fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) 
 }
 
 fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
-    let (catalog, mut rows) = (&source.catalog, Vec::new());
+    let catalog = &source.catalog;
+    let mut rows = Vec::new();
     let is_listed = |object: &Secured| {
         object.kind == kind
             && object.word != "materialized view"
-            && catalog.routine(object.of.1).is_none_or(|own| own.form.is_callable())
+            && catalog.routine(object.of.1).is_none_or(|routine| routine.form.is_callable())
     };
     for object in catalog.all_secured(source.database).filter(is_listed) {
         let role = |stored| {
@@ -239,6 +255,7 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
                     .map_or("PUBLIC", |role| &role.name),
             )
         };
+        // A grant is shown only if the role has the privileges of its grantee or its grantor.
         let is_ours = |stored| {
             source.context.authority(catalog).reaches(object.role(stored), Reach::Privileges)
         };
@@ -247,6 +264,7 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
         } else {
             vec![(0, "")]
         } {
+            // A column also has the privileges of its table. Each privilege becomes one row.
             for item in
                 privilege::merged([catalog.acl(&object, 0), catalog.acl(&object, number)].concat())
                     .into_iter()
@@ -288,7 +306,10 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
 /// Fills the columns for privileges and row-level security. Removes the rows of `information_schema` for relations
 /// and columns that the role cannot use.
 pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
-    let (catalog, authority) = (&source.catalog, source.context.authority(&source.catalog));
+    let catalog = &source.catalog;
+    let authority = source.context.authority(&source.catalog);
+
+    // Find the relation of a row by the columns that hold its schema and its name.
     let at = |names: &[&str]| names.iter().find_map(|name| position(source, name));
     let names = at(&["table_schema", "schemaname", "event_object_schema", "sequence_schema"])
         .zip(at(&["table_name", "tablename", "event_object_table", "sequence_name"]));
@@ -299,6 +320,8 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
             })
             .map(Relation::oid)
     };
+
+    // Remove the rows that the role may not see.
     if source.view.schema == INFORMATION_SCHEMA && !authority.is_superuser() {
         let column = at(&["column_name"]);
         rows.retain(|row| {
@@ -306,13 +329,14 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
                 .is_none_or(|oid| source.shows(oid, column.and_then(|at| row[at].as_str())))
         });
     }
-    let (list, enabled, forced) = (
-        at(&["relacl", "attacl", "proacl", "typacl", "nspacl", "datacl"]),
-        at(&["relrowsecurity", "rowsecurity"]),
-        at(&["relforcerowsecurity"]),
-    );
-    let (oid, column, is_database) =
-        (at(&["oid", "attrelid"]), at(&["attnum"]), source.view.name == "pg_database");
+
+    // Find the columns to fill, and those that identify the object of a row.
+    let list = at(&["relacl", "attacl", "proacl", "typacl", "nspacl", "datacl"]);
+    let enabled = at(&["relrowsecurity", "rowsecurity"]);
+    let forced = at(&["relforcerowsecurity"]);
+    let oid = at(&["oid", "attrelid"]);
+    let column = at(&["attnum"]);
+    let is_database = source.view.name == "pg_database";
     for row in rows.iter_mut().filter(|_| list.or(enabled).is_some()) {
         let Some(oid) =
             oid.and_then(|at| row[at].as_i64()?.try_into().ok()).or_else(|| relation(row))
@@ -325,8 +349,9 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
             None,
         ));
         let column = column.and_then(|at| row[at].as_i64()).unwrap_or(0) as i16;
+        // The list of privileges is filled only if one is stored. The schema `public` always has one.
         if let Some(at) = list
-            && (stored.is_some_and(|own| own.lists.contains_key(&column))
+            && (stored.is_some_and(|protection| protection.lists.contains_key(&column))
                 || source.view.name == "pg_namespace" && oid == source.namespace(PUBLIC))
             && let Some(object) = catalog
                 .secured(source.database, oid)
@@ -334,8 +359,11 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
         {
             row[at] = privileges::shown(catalog, object.owner, &catalog.acl(&object, column));
         }
-        for (at, holds) in stored.iter().flat_map(|own| {
-            enabled.zip(Some(own.row_security)).into_iter().chain(forced.zip(Some(own.is_forced)))
+        for (at, holds) in stored.iter().flat_map(|protection| {
+            enabled
+                .zip(Some(protection.row_security))
+                .into_iter()
+                .chain(forced.zip(Some(protection.is_forced)))
         }) {
             row[at] = Datum::Bool(holds);
         }

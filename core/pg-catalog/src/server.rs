@@ -39,7 +39,7 @@ pub(crate) fn transaction_number(
     if number.get().is_none() && (assigns || context.open.txn.has_writes()) {
         number.set(Some(context.services.next_transaction_number()));
     }
-    Ok(number.get().map_or(Datum::Null, |own| transaction_datum(own, function.returns)))
+    Ok(number.get().map_or(Datum::Null, |number| transaction_datum(number, function.returns)))
 }
 
 pub(crate) fn export_snapshot(context: &ExecContext) -> Outcome {
@@ -59,7 +59,8 @@ pub(crate) fn notify(
     if context.services.source.lacks_majority() {
         return Err(write_without_majority("pg_notify"));
     }
-    let (channel, payload) = (channel.unwrap_or_default(), payload.unwrap_or_default());
+    let channel = channel.unwrap_or_default();
+    let payload = payload.unwrap_or_default();
     context.open.notifications().borrow_mut().notify(channel, payload)?;
     Ok(Datum::text(""))
 }

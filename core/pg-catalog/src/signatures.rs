@@ -20,21 +20,24 @@ use shardforge_value::types::type_table::oid;
 const TYPES_MAX: usize = 100;
 
 /// Returns the left and the right type of an operator of a user.
-fn operands(own: &RoutineDescriptor) -> Vec<u32> {
-    own.declared_oids().fold([0, 0], |[_, left], right| [left, right]).to_vec()
+fn operands(operator: &RoutineDescriptor) -> Vec<u32> {
+    operator.declared_oids().fold([0, 0], |[_, left], right| [left, right]).to_vec()
 }
 
 pub(crate) fn operator_is_visible(context: &ExecContext, oid: u32) -> Outcome {
-    if let Some(own) = context.catalog()?.routine(oid).filter(|own| own.kind() == "operator") {
-        let name = ObjectName { parts: vec![Name::new(&own.name, true, 0)] };
+    if let Some(operator) =
+        context.catalog()?.routine(oid).filter(|routine| routine.kind() == "operator")
+    {
+        let name = ObjectName { parts: vec![Name::new(&operator.name, true, 0)] };
         let first = candidates(context, &name, true)?
             .into_iter()
-            .find(|(_, types)| *types == operands(own));
+            .find(|(_, types)| *types == operands(operator));
         return Ok(Datum::Bool(first.is_some_and(|(found, _)| found == oid)));
     }
-    let (catalog, own) = (context.catalog()?, BuiltInOperator::by_oid(oid));
-    Ok(own
-        .and_then(|own| names::scope(context, &catalog).shows_built_in(own.function.oid))
+    let catalog = context.catalog()?;
+    let built_in = BuiltInOperator::by_oid(oid);
+    Ok(built_in
+        .and_then(|operator| names::scope(context, &catalog).shows_built_in(operator.function.oid))
         .map_or(Datum::Null, Datum::Bool))
 }
 
@@ -49,7 +52,8 @@ pub fn find(context: &ExecContext, ty: u32, text: &str) -> Outcome {
     };
     let is_operator = matches!(ty, oid::REGOPER | oid::REGOPERATOR);
     let mut found = candidates(context, &name, is_operator)?;
-    found.retain(|(_, own)| types.as_ref().is_none_or(|types| types == own));
+    found
+        .retain(|(_, candidate_types)| types.as_ref().is_none_or(|types| types == candidate_types));
     // The first one hides later ones with the same types.
     found.dedup_by(|later, first| later.1 == first.1);
     let message = match (found.len(), is_operator) {
@@ -70,19 +74,26 @@ fn candidates(
     name: &ObjectName,
     is_operator: bool,
 ) -> Result<Vec<(u32, Vec<u32>)>, SqlError> {
-    let (catalog, text, mut found) = (context.catalog()?, name.name().text.as_str(), Vec::new());
-    let (scope, schema) =
-        (names::scope(context, &catalog), name.schema().map(|own| own.text.as_str()));
-    if let Some(schema) = schema.filter(|own| !own.starts_with("pg_temp")) {
-        let own = catalog.schema(scope.database, schema).ok_or_else(|| names::no_schema(schema))?;
-        context.authorize(&catalog, Operation::Whole(privilege::USAGE), own.oid)?;
+    let catalog = context.catalog()?;
+    let text = name.name().text.as_str();
+    let mut found = Vec::new();
+    let scope = names::scope(context, &catalog);
+    let schema = name.schema().map(|schema| schema.text.as_str());
+
+    // An explicit schema must exist, and the role must be allowed to use it.
+    if let Some(schema) = schema.filter(|schema| !schema.starts_with("pg_temp")) {
+        let named_schema =
+            catalog.schema(scope.database, schema).ok_or_else(|| names::no_schema(schema))?;
+        context.authorize(&catalog, Operation::Whole(privilege::USAGE), named_schema.oid)?;
     }
+
+    // First the built-in objects that this database has, and that the name can reach.
     if is_operator {
         found.extend(
             OPERATORS
                 .iter()
-                .filter(|own| own.name == text)
-                .map(|own| (own.oid, own.operands().to_vec())),
+                .filter(|operator| operator.name == text)
+                .map(|operator| (operator.oid, operator.operands().to_vec())),
         );
     } else {
         let oids =
@@ -91,22 +102,25 @@ fn candidates(
     }
     found.retain(|(oid, _)| {
         let operator = BuiltInOperator::by_oid(*oid).filter(|_| is_operator);
-        let home = scope.built_in_schema(operator.map_or(*oid, |own| own.function.oid));
+        let home = scope.built_in_schema(operator.map_or(*oid, |operator| operator.function.oid));
         home.is_some_and(|home| match schema {
-            Some(own) => own == PG_CATALOG || own == home,
+            Some(schema) => schema == PG_CATALOG || schema == home,
             None => is_operator || !scope.hides_member(*oid),
         })
     });
+
+    // Then the objects of users.
     if is_operator {
-        for searched in schema.map_or_else(|| scope.path.to_vec(), |own| vec![own.to_owned()]) {
+        for searched in schema.map_or_else(|| scope.path.to_vec(), |schema| vec![schema.to_owned()])
+        {
             let named = catalog
                 .operators(scope.database)
-                .filter(|own| own.name == text && own.schema == searched);
-            found.extend(named.map(|own| (own.oid, operands(own))));
+                .filter(|operator| operator.name == text && operator.schema == searched);
+            found.extend(named.map(|operator| (operator.oid, operands(operator))));
         }
     } else {
         let routines = scope.routines(name).into_iter();
-        found.extend(routines.map(|own| (own.oid, own.declared_oids().collect())));
+        found.extend(routines.map(|routine| (routine.oid, routine.declared_oids().collect())));
     }
     Ok(found)
 }
@@ -119,8 +133,11 @@ fn split<'a>(context: &ExecContext, text: &'a str) -> Result<(&'a str, Vec<u32>)
             format!("expected a {side} parenthesis"),
         )
     };
+
+    // Matches a separator only outside double quotes and parentheses.
     let outside = |separator: char| {
-        let (mut is_quoted, mut depth) = (false, 0_i64);
+        let mut is_quoted = false;
+        let mut depth = 0_i64;
         move |c: char| {
             is_quoted ^= c == '"';
             let is_found = !is_quoted && depth == 0 && c == separator;
@@ -137,10 +154,11 @@ fn split<'a>(context: &ExecContext, text: &'a str) -> Result<(&'a str, Vec<u32>)
         if TYPES_MAX <= types.len() {
             return Err(SqlError::new(SqlState::new("54023"), "too many arguments"));
         }
+        // NONE and the pseudo-types of C functions have fixed OIDs.
         let special = fixed::C_TYPES
             .into_iter()
             .chain([(0, "none")])
-            .find(|(_, own)| own.eq_ignore_ascii_case(ty));
+            .find(|(_, type_name)| type_name.eq_ignore_ascii_case(ty));
         let oid = match special {
             Some((oid, _)) => oid,
             None => names::named(context, &DataType::Regtype, ty)?.get::<u32>()?,
@@ -166,23 +184,24 @@ fn type_names(context: &ExecContext, types: &[u32]) -> Vec<String> {
 /// Returns the text of a value of `regprocedure`, `regoper` or `regoperator`.
 pub(crate) fn shown(context: &ExecContext, ty: u32, number: u32) -> Option<String> {
     let (name, types) = if ty == oid::REGPROCEDURE {
-        if let Some(own) = context.catalog().ok()?.routine(number) {
-            return Some(super::routines::routine_signature(context, own));
+        if let Some(routine) = context.catalog().ok()?.routine(number) {
+            return Some(super::routines::routine_signature(context, routine));
         }
         (
             names::name_of(context, &DataType::Regproc, number)?,
             built_in_types(number).unwrap_or_default().0,
         )
-    } else if let Some(own) = context.catalog().ok()?.routine(number) {
+    } else if let Some(operator) = context.catalog().ok()?.routine(number) {
         let is_visible = operator_is_visible(context, number).ok()?.as_bool()?;
-        let schema = if is_visible { String::new() } else { identifier(&own.schema) + "." };
-        (format!("{schema}{}", own.name), operands(own))
+        let schema = if is_visible { String::new() } else { identifier(&operator.schema) + "." };
+        (format!("{schema}{}", operator.name), operands(operator))
     } else {
-        let (own, catalog) = (BuiltInOperator::by_oid(number)?, context.catalog().ok()?);
-        let schema = names::scope(context, &catalog).hidden_extension(own.function.oid);
+        let operator = BuiltInOperator::by_oid(number)?;
+        let catalog = context.catalog().ok()?;
+        let schema = names::scope(context, &catalog).hidden_extension(operator.function.oid);
         (
-            schema.map(|it| identifier(it) + ".").unwrap_or_default() + own.name,
-            own.operands().to_vec(),
+            schema.map(|schema| identifier(schema) + ".").unwrap_or_default() + operator.name,
+            operator.operands().to_vec(),
         )
     };
     Some(if ty == oid::REGOPER {
@@ -195,8 +214,8 @@ pub(crate) fn shown(context: &ExecContext, ty: u32, number: u32) -> Option<Strin
 /// Returns the texts of the parameters and of the result of a built-in function.
 pub(crate) fn built_in_texts(context: &ExecContext, oid: u32) -> Option<[Datum; 2]> {
     let (args, returns) = built_in_types(oid)?;
-    let (mut items, mut result) =
-        (type_names(context, &args), type_names(context, &[returns]).concat());
+    let mut items = type_names(context, &args);
+    let mut result = type_names(context, &[returns]).concat();
     if let Some(def) = functions::by_id(FunctionId(oid)) {
         items.iter_mut().zip(def.names).for_each(|(item, name)| *item = format!("{name} {item}"));
         if let Some(last) = items.last_mut().filter(|_| def.variadic) {
@@ -214,9 +233,10 @@ pub(crate) fn built_in_texts(context: &ExecContext, oid: u32) -> Option<[Datum; 
 
 /// Returns the text of `pg_get_functiondef` for a built-in function that is no aggregate.
 pub(crate) fn built_in_definition(context: &ExecContext, oid: u32) -> Option<String> {
-    let def =
-        functions::by_id(FunctionId(oid)).filter(|own| !own.internal && !own.combines_rows())?;
-    let ([args, result], catalog) = (built_in_texts(context, oid)?, context.catalog().ok()?);
+    let def = functions::by_id(FunctionId(oid))
+        .filter(|function| !function.internal && !function.combines_rows())?;
+    let [args, result] = built_in_texts(context, oid)?;
+    let catalog = context.catalog().ok()?;
     let volatility = match def.volatility {
         Volatility::Immutable => " IMMUTABLE",
         Volatility::Stable => " STABLE",

@@ -62,28 +62,35 @@ pub(crate) fn indexes_size(context: &ExecContext, oid: u32) -> Outcome {
 }
 
 pub(crate) fn total_size(context: &ExecContext, oid: u32) -> Outcome {
-    size(context, oid, |own| rows_and_pages(context, own).1 + index_pages(context, own))
+    size(context, oid, |relation| {
+        rows_and_pages(context, relation).1 + index_pages(context, relation)
+    })
 }
 
 pub(crate) fn database_size(context: &ExecContext, database: &Datum) -> Outcome {
-    let (catalog, oid) = (context.catalog()?, find(context, Inquired::Database, database)?);
+    let catalog = context.catalog()?;
+    let oid = find(context, Inquired::Database, database)?;
     if !catalog.databases().any(|database| database.oid == oid) {
         return Ok(Datum::Null);
     }
-    let pages: f64 = catalog.relations(oid).map(|own| rows_and_pages(context, own).1).sum();
+    let pages: f64 =
+        catalog.relations(oid).map(|relation| rows_and_pages(context, relation).1).sum();
     Ok(Datum::Int8((pages * PAGE_BYTES) as i64))
 }
 
 /// All relations are in `pg_default`.
 pub(crate) fn tablespace_size(context: &ExecContext, tablespace: &Datum) -> Outcome {
     const DEFAULT: u32 = 1663;
-    let (catalog, oid) = (context.catalog()?, find(context, Inquired::Tablespace, tablespace)?);
+    let catalog = context.catalog()?;
+    let oid = find(context, Inquired::Tablespace, tablespace)?;
     if super::properties::is_listed(context, "pg_tablespace", oid)?.is_null() {
         return Ok(Datum::Null);
     }
-    let all =
-        catalog.databases().filter(|_| oid == DEFAULT).flat_map(|own| catalog.relations(own.oid));
-    let pages: f64 = all.map(|own| rows_and_pages(context, own).1).sum();
+    let all = catalog
+        .databases()
+        .filter(|_| oid == DEFAULT)
+        .flat_map(|database| catalog.relations(database.oid));
+    let pages: f64 = all.map(|relation| rows_and_pages(context, relation).1).sum();
     Ok(Datum::Int8((pages * PAGE_BYTES) as i64))
 }
 
@@ -102,37 +109,40 @@ fn index_pages(context: &ExecContext, relation: &Relation) -> f64 {
 
 /// Returns the rows of `pg_stats`: the columns that the role may read in all rows.
 pub(crate) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
-    let (authority, mut rows) = (source.context.authority(&source.catalog), Vec::new());
+    let authority = source.context.authority(&source.catalog);
+    let mut rows = Vec::new();
     for known in rows::load_all::<TableStatistics>(&source.context.open.txn).await? {
+        // Skip a table whose policies apply to the role, because statistics would reveal hidden rows.
         let Some(table) = source.catalog.table_by_oid(known.table).filter(|table| {
             table.database == source.database && authority.policies(table.oid).is_none()
         }) else {
             continue;
         };
         for column in &table.columns {
-            let Some(own) = known.position(column).map(|at| &known.columns[at]).filter(|_| {
-                authority
-                    .authorize(
-                        Operation::Column(privilege::SELECT, column.id as i16 + 1),
-                        table.oid,
-                    )
-                    .is_ok()
-            }) else {
+            // Skip a column without statistics, or without the SELECT privilege.
+            let Some(statistics) =
+                known.position(column).map(|at| &known.columns[at]).filter(|_| {
+                    authority
+                        .authorize(
+                            Operation::Column(privilege::SELECT, column.id as i16 + 1),
+                            table.oid,
+                        )
+                        .is_ok()
+                })
+            else {
                 continue;
             };
-            source.context.tick(own.common.len() + own.bounds.len()).await;
-            let (real, text) = (
-                |value: f64| Datum::Float4(value as f32),
-                |value: &Datum| Datum::text(&stored_text(value, &column.ty)),
-            );
+            source.context.tick(statistics.common.len() + statistics.bounds.len()).await;
+            let real = |value: f64| Datum::Float4(value as f32);
+            let text = |value: &Datum| Datum::text(&stored_text(value, &column.ty));
             let list = |ty, items: Vec<Datum>| {
                 if items.is_empty() { Datum::Null } else { Datum::array(ty, items) }
             };
             // As in PostgreSQL, a negative number is a share of the rows.
-            let distinct = if known.rows < 10.0 * own.distinct {
-                -own.distinct / known.rows
+            let distinct = if known.rows < 10.0 * statistics.distinct {
+                -statistics.distinct / known.rows
             } else {
-                own.distinct
+                statistics.distinct
             };
             rows.push(
                 source
@@ -140,27 +150,27 @@ pub(crate) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, S
                     .text("schemaname", &table.schema)
                     .text("tablename", &table.name)
                     .text("attname", &column.name)
-                    .set("null_frac", real(own.null_share))
-                    .int4("avg_width", own.width as i32)
+                    .set("null_frac", real(statistics.null_share))
+                    .int4("avg_width", statistics.width as i32)
                     .set("n_distinct", real(distinct))
-                    .set("correlation", real(own.correlation))
+                    .set("correlation", real(statistics.correlation))
                     .set(
                         "most_common_vals",
                         list(
                             DataType::Text,
-                            own.common.iter().map(|(value, _)| text(value)).collect(),
+                            statistics.common.iter().map(|(value, _)| text(value)).collect(),
                         ),
                     )
                     .set(
                         "most_common_freqs",
                         list(
                             DataType::Float4,
-                            own.common.iter().map(|(_, share)| real(*share)).collect(),
+                            statistics.common.iter().map(|(_, share)| real(*share)).collect(),
                         ),
                     )
                     .set(
                         "histogram_bounds",
-                        list(DataType::Text, own.bounds.iter().map(text).collect()),
+                        list(DataType::Text, statistics.bounds.iter().map(text).collect()),
                     )
                     .done(),
             );

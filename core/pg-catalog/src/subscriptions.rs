@@ -24,43 +24,48 @@ pub(crate) enum Aspect {
 
 /// Returns the rows of one of the five views.
 pub(crate) async fn rows(source: &Source<'_>, aspect: Aspect) -> Result<Vec<Row>, SqlError> {
-    let all = Vec::from_iter(
-        source
-            .catalog
-            .databases()
-            .flat_map(|database| database.subscriptions.iter().map(move |own| (database, own))),
-    );
-    let (context, mut lines) = (source.context, Vec::new());
+    let all = Vec::from_iter(source.catalog.databases().flat_map(|database| {
+        database.subscriptions.iter().map(move |subscription| (database, subscription))
+    }));
+    let context = source.context;
+    let mut lines = Vec::new();
     if all.is_empty() {
         return Ok(Vec::new());
     }
+
+    // Read the stored progress. Only one view needs the sessions of all nodes.
     let stored: Vec<SubscriptionProgress> = rows::load_all(&context.open.txn).await?;
     let sessions =
         if aspect == Aspect::Worker { context.services.all_sessions().await } else { Vec::new() };
-    for (database, own) in all {
+    for (database, subscription) in all {
         let progress = stored
             .iter()
-            .find(|stored| stored.oid == own.oid)
+            .find(|stored| stored.oid == subscription.oid)
             .cloned()
             .unwrap_or_default()
-            .adapted(own);
-        let named =
-            || RowBuilder::nulls(source.view).oid("subid", own.oid).text("subname", &own.name);
+            .adapted(subscription);
+        let named = || {
+            RowBuilder::nulls(source.view)
+                .oid("subid", subscription.oid)
+                .text("subname", &subscription.name)
+        };
         match aspect {
             Aspect::Definition => {
-                lines.push(definition(source, own, &progress).oid("subdbid", database.oid))
+                lines.push(definition(source, subscription, &progress).oid("subdbid", database.oid))
             }
-            Aspect::Tables => lines.extend(tables(source, database.oid, own, &progress)),
+            Aspect::Tables => lines.extend(tables(source, database.oid, subscription, &progress)),
             Aspect::Worker => {
                 let process = sessions.iter().find(|session| {
-                    session.role == own.owner && session.application == session_name(own)
+                    session.role == subscription.owner
+                        && session.application == session_name(subscription)
                 });
                 lines.push(
                     named()
                         .set(
                             "pid",
-                            process
-                                .map_or(Datum::Null, |own| Datum::Int4(own.process.cast_signed())),
+                            process.map_or(Datum::Null, |session| {
+                                Datum::Int4(session.process.cast_signed())
+                            }),
                         )
                         .set("received_lsn", position(progress.position))
                         .set("latest_end_lsn", position(progress.position))
@@ -74,9 +79,8 @@ pub(crate) async fn rows(source: &Source<'_>, aspect: Aspect) -> Result<Vec<Row>
                     .int8("apply_error_count", progress.error_counts[0].cast_signed())
                     .int8("sync_error_count", progress.error_counts[1].cast_signed()),
             ),
-            Aspect::Summary => {
-                lines.push(summary(source, own, &progress).text("database", &database.name))
-            }
+            Aspect::Summary => lines
+                .push(summary(source, subscription, &progress).text("database", &database.name)),
         }
     }
     Ok(lines.into_iter().map(RowBuilder::done).collect())
@@ -87,7 +91,7 @@ fn position(at: u64) -> Datum {
 }
 
 fn time(progress: &SubscriptionProgress, at: usize) -> Datum {
-    progress.times.map_or(Datum::Null, |own| Datum::Timestamptz(own[at]))
+    progress.times.map_or(Datum::Null, |times| Datum::Timestamptz(times[at]))
 }
 
 fn secret(source: &Source<'_>, text: Option<&str>) -> Datum {
@@ -97,47 +101,55 @@ fn secret(source: &Source<'_>, text: Option<&str>) -> Datum {
 
 fn definition(
     source: &Source<'_>,
-    own: &Subscription,
+    subscription: &Subscription,
     progress: &SubscriptionProgress,
 ) -> RowBuilder {
     source
         .line()
-        .oid("oid", own.oid)
-        .text("subname", &own.name)
-        .oid("subowner", own.owner)
+        .oid("oid", subscription.oid)
+        .text("subname", &subscription.name)
+        .oid("subowner", subscription.owner)
         .set(
             "subskiplsn",
-            lsn(Timestamp(if own.skip_lsn < progress.position { 0 } else { own.skip_lsn })),
+            lsn(Timestamp(if subscription.skip_lsn < progress.position {
+                0
+            } else {
+                subscription.skip_lsn
+            })),
         )
-        .bool("subenabled", own.is_enabled)
-        .bool("subbinary", own.is_binary)
+        .bool("subenabled", subscription.is_enabled)
+        .bool("subbinary", subscription.is_binary)
         .text("subtwophasestate", "d")
-        .bool("subdisableonerr", own.disables_on_error)
-        .set("subconninfo", secret(source, Some(&own.connection)))
-        .set("subslotname", own.slot.as_deref().map_or(Datum::Null, Datum::text))
+        .bool("subdisableonerr", subscription.disables_on_error)
+        .set("subconninfo", secret(source, Some(&subscription.connection)))
+        .set("subslotname", subscription.slot.as_deref().map_or(Datum::Null, Datum::text))
         .text("subsynccommit", "on")
         .set(
             "subpublications",
             Datum::array(
                 DataType::Text,
-                own.publications.iter().map(|name| Datum::text(name)).collect(),
+                subscription.publications.iter().map(|name| Datum::text(name)).collect(),
             ),
         )
 }
 
-fn summary(source: &Source<'_>, own: &Subscription, progress: &SubscriptionProgress) -> RowBuilder {
+fn summary(
+    source: &Source<'_>,
+    subscription: &Subscription,
+    progress: &SubscriptionProgress,
+) -> RowBuilder {
     let states = [
-        ("disabled", !own.is_enabled),
+        ("disabled", !subscription.is_enabled),
         ("failing", progress.error.is_some()),
         ("copying", !progress.uncopied.is_empty()),
         ("starting", progress.position == 0),
-        ("stopped", (1..=progress.position).contains(&own.stop_lsn)),
+        ("stopped", (1..=progress.position).contains(&subscription.stop_lsn)),
     ];
     source
         .line()
-        .text("name", &own.name)
-        .text("state", states.iter().find(|own| own.1).map_or("following", |own| own.0))
-        .int4("tables", own.tables.len() as i32)
+        .text("name", &subscription.name)
+        .text("state", states.iter().find(|state| state.1).map_or("following", |state| state.0))
+        .int4("tables", subscription.tables.len() as i32)
         .int4("tables_to_copy", progress.uncopied.len() as i32)
         .int8("copied_rows", progress.copied_rows.cast_signed())
         .set("applied_lsn", position(progress.position))
@@ -149,10 +161,11 @@ fn summary(source: &Source<'_>, own: &Subscription, progress: &SubscriptionProgr
 fn tables(
     source: &Source<'_>,
     database: u32,
-    own: &Subscription,
+    subscription: &Subscription,
     progress: &SubscriptionProgress,
 ) -> Vec<RowBuilder> {
-    own.tables
+    subscription
+        .tables
         .keys()
         .filter(|oid| database == source.database && source.catalog.table_by_oid(**oid).is_some())
         .map(|oid| {
@@ -161,7 +174,7 @@ fn tables(
                 if progress.uncopied.contains(oid) { "d" } else { snapshot.map_or("r", |_| "s") };
             source
                 .line()
-                .oid("srsubid", own.oid)
+                .oid("srsubid", subscription.oid)
                 .oid("srrelid", *oid)
                 .text("srsubstate", state)
                 .set("srsublsn", position(snapshot.unwrap_or(0)))

@@ -10,12 +10,10 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
 pub(crate) async fn statements(source: &Source<'_>) -> Vec<Row> {
-    let (all, authority) = (
-        source.context.services.common.counters.statements.lock().clone(),
-        source.context.authority(&source.catalog),
-    );
-    let (sees_all, own) =
-        (authority.reaches(READ_ALL_STATS, Reach::Privileges), authority.roles(Reach::Privileges));
+    let all = source.context.services.common.counters.statements.lock().clone();
+    let authority = source.context.authority(&source.catalog);
+    let sees_all = authority.reaches(READ_ALL_STATS, Reach::Privileges);
+    let own_roles = authority.roles(Reach::Privileges);
     let mut lines = Vec::new();
     for ((id, (role, database)), counters) in all {
         source.context.tick(20).await;
@@ -24,6 +22,7 @@ pub(crate) async fn statements(source: &Source<'_>) -> Vec<Row> {
         let mut line =
             source.line().oid("userid", role).oid("dbid", database).bool("toplevel", true);
         line = line.int8("calls", calls.cast_signed()).int8("rows", rows.cast_signed());
+        // The variance is the mean of the squares minus the square of the mean. Rounding can make it negative.
         let deviation = (squares / calls as f64 - mean * mean).max(0.0).sqrt();
         let times = [
             "total_exec_time",
@@ -35,7 +34,8 @@ pub(crate) async fn statements(source: &Source<'_>) -> Vec<Row> {
         for (name, ms) in times.into_iter().zip([total, min, max, mean, deviation]) {
             line = line.set(name, Datum::Float8(ms));
         }
-        line = match sees_all || own.contains(&role) {
+        // The text and the id of a query need the privileges of its role, or those of `pg_read_all_stats`.
+        line = match sees_all || own_roles.contains(&role) {
             true => line.int8("queryid", id).text("query", &counters.query),
             false => line.set("queryid", Datum::Null).text("query", "<insufficient privilege>"),
         };
@@ -47,8 +47,13 @@ pub(crate) async fn statements(source: &Source<'_>) -> Vec<Row> {
 pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
     let services = &source.context.services;
     let lines = source.catalog.databases().map(|database| {
-        let counters =
-            services.common.counters.databases.lock().get(&database.oid).map(|it| it.get());
+        let counters = services
+            .common
+            .counters
+            .databases
+            .lock()
+            .get(&database.oid)
+            .map(|counters| counters.get());
         let DatabaseCounters { commits, rollbacks, deadlocks, sessions, rows, reset } =
             counters.unwrap_or_default();
         let clients = services.common.sessions.lock().count_in(&database.name);
@@ -79,9 +84,14 @@ pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
 /// Returns the rows of `pg_ls_waldir` as three values each. The names have the form of PostgreSQL's, which tools select.
 pub(crate) fn log_segments(context: &ExecContext) -> Result<Datum, SqlError> {
     context.authorize_built_in("pg_ls_waldir")?;
-    let values = context.services.config.node_services.log_segments().into_iter().flat_map(|own| {
-        let name = Datum::text(&format!("{:024X}", own.number));
-        [name, Datum::Int8(own.bytes.cast_signed()), super::counters::moment(Some(own.modified))]
-    });
+    let values =
+        context.services.config.node_services.log_segments().into_iter().flat_map(|segment| {
+            let name = Datum::text(&format!("{:024X}", segment.number));
+            [
+                name,
+                Datum::Int8(segment.bytes.cast_signed()),
+                super::counters::moment(Some(segment.modified)),
+            ]
+        });
     Ok(Datum::array(DataType::Unknown, values.collect()))
 }

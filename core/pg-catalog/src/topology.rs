@@ -91,7 +91,8 @@ fn replicas_of(source: &Source<'_>, shard: ShardId, record: &ShardRecord) -> Vec
             (false, true) => "learner",
             (false, false) => "none",
         };
-        let (now, then) = (role(&record.settled), role(record.target()));
+        let now = role(&record.settled);
+        let then = role(record.target());
         let line = of_shard(source, shard).text("node", &node.to_string()).text("role", now);
         if now == then { line.done() } else { line.text("moving_to", then).done() }
     };

@@ -22,8 +22,10 @@ use std::rc::Rc;
 
 /// Returns parameters as an array, or NULL without any. Those of TOAST tables belong to no relation here.
 fn listed(parameters: &[(String, String)]) -> Datum {
-    let own = parameters.iter().filter(|own| !own.0.contains('.'));
-    let texts = Vec::from_iter(own.map(|(name, value)| Datum::text(&format!("{name}={value}"))));
+    let relation_parameters = parameters.iter().filter(|parameter| !parameter.0.contains('.'));
+    let texts = Vec::from_iter(
+        relation_parameters.map(|(name, value)| Datum::text(&format!("{name}={value}"))),
+    );
     if texts.is_empty() { Datum::Null } else { Datum::array(DataType::Text, texts) }
 }
 
@@ -54,44 +56,56 @@ pub(crate) fn collate_clause(context: &ExecContext, index: &IndexDescriptor, at:
 
 /// Returns the settings of the key at a position, as a column of its index.
 pub(crate) fn of_key(table: &TableDescriptor, index: &IndexDescriptor, at: usize) -> ColumnTuning {
-    let (key, own) = (index.declared_at(table, at), &index.options.tuning);
+    let key = index.declared_at(table, at);
+    let index_tuning = &index.options.tuning;
     let column = table
         .columns
         .get(usize::from(key))
         .map(|column| column.tuning.inherited())
         .unwrap_or_default();
-    let collation = own
+    let collation = index_tuning
         .collations
         .get(&at)
         .copied()
         .or(column.collation)
         .or(Some(layout(index.key_type(table, key)).2));
     let parameters = index.options.class_parameters.get(&at).cloned().unwrap_or_default();
-    ColumnTuning { parameters, statistics: own.statistics.get(&at).copied(), collation, ..column }
+    ColumnTuning {
+        parameters,
+        statistics: index_tuning.statistics.get(&at).copied(),
+        collation,
+        ..column
+    }
 }
 
-fn kinds(own: &StatisticsObject) -> impl Iterator<Item = (&'static str, &'static str)> {
-    STATISTICS_KINDS.into_iter().zip(own.kinds).filter_map(|(kind, is_on)| is_on.then_some(kind))
+fn kinds(statistics: &StatisticsObject) -> impl Iterator<Item = (&'static str, &'static str)> {
+    STATISTICS_KINDS
+        .into_iter()
+        .zip(statistics.kinds)
+        .filter_map(|(kind, is_on)| is_on.then_some(kind))
 }
 
 /// `pg_statistic_ext`
 pub(crate) fn statistics(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.tables() {
-        for own in &table.tuning.statistics {
-            let keys = own.columns.iter().map(|id| Datum::Int2(*id as i16 + 1));
-            let letters = kinds(own)
+        for statistics in &table.tuning.statistics {
+            let keys = statistics.columns.iter().map(|id| Datum::Int2(*id as i16 + 1));
+            let letters = kinds(statistics)
                 .map(|kind| kind.1)
-                .chain(own.expressions.first().map(|_| "e"))
+                .chain(statistics.expressions.first().map(|_| "e"))
                 .map(Datum::text);
             let line = source
                 .line()
-                .oid("oid", own.oid)
+                .oid("oid", statistics.oid)
                 .oid("stxrelid", table.oid)
-                .text("stxname", &own.name)
-                .oid("stxnamespace", source.namespace(&own.schema_in(table, &source.catalog)))
-                .oid("stxowner", own.owner.unwrap_or(table.owner))
-                .int4("stxstattarget", own.target.unwrap_or(-1))
+                .text("stxname", &statistics.name)
+                .oid(
+                    "stxnamespace",
+                    source.namespace(&statistics.schema_in(table, &source.catalog)),
+                )
+                .oid("stxowner", statistics.owner.unwrap_or(table.owner))
+                .int4("stxstattarget", statistics.target.unwrap_or(-1))
                 .set("stxkeys", Datum::array(DataType::Int2, keys.collect()))
                 .set("stxkind", Datum::array(DataType::InternalChar, letters.collect()));
             rows.push(line.done());
@@ -106,30 +120,31 @@ fn statistics_object<'a>(
     oid: u32,
 ) -> Option<(&'a Rc<TableDescriptor>, &'a StatisticsObject)> {
     let mut tables = catalog.tables(context.facts.database.oid);
-    tables
-        .find_map(|table| Some((table, table.tuning.statistics.iter().find(|own| own.oid == oid)?)))
+    tables.find_map(|table| {
+        Some((table, table.tuning.statistics.iter().find(|statistics| statistics.oid == oid)?))
+    })
 }
 
 /// `pg_statistics_obj_is_visible`
 pub(crate) fn statistics_are_visible(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
-    let Some((table, own)) = statistics_object(context, &catalog, oid) else {
+    let Some((table, statistics)) = statistics_object(context, &catalog, oid) else {
         return Ok(Datum::Null);
     };
     let first = context
         .path(&catalog)
         .iter()
-        .find_map(|schema| catalog.statistics_named(table.database, schema, &own.name));
+        .find_map(|schema| catalog.statistics_named(table.database, schema, &statistics.name));
     Ok(Datum::Bool(first.is_some_and(|first| first.1.oid == oid)))
 }
 
 /// `pg_get_statisticsobjdef_expressions`
 pub(crate) fn statistics_expressions(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
-    let found =
-        statistics_object(context, &catalog, oid).filter(|(_, own)| !own.expressions.is_empty());
-    Ok(found.map_or(Datum::Null, |(table, own)| {
-        let texts = own
+    let found = statistics_object(context, &catalog, oid)
+        .filter(|(_, statistics)| !statistics.expressions.is_empty());
+    Ok(found.map_or(Datum::Null, |(table, statistics)| {
+        let texts = statistics
             .expressions
             .iter()
             .map(|text| Datum::text(&over_table(context, table, text, false)));
@@ -144,31 +159,32 @@ pub(crate) fn statistics_text(
     is_whole: bool,
 ) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
-    let Some((table, own)) = statistics_object(context, &catalog, oid) else {
+    let Some((table, statistics)) = statistics_object(context, &catalog, oid) else {
         return Ok(Datum::Null);
     };
     let names =
-        own.columns.iter().filter_map(|id| Some(identifier(&table.column_by_id(*id)?.name)));
+        statistics.columns.iter().filter_map(|id| Some(identifier(&table.column_by_id(*id)?.name)));
     let expressions =
-        own.expressions.iter().map(|text| as_key(over_table(context, table, text, true)));
+        statistics.expressions.iter().map(|text| as_key(over_table(context, table, text, true)));
     let columns = Vec::from_iter(names.chain(expressions)).join(", ");
     if !is_whole {
         return Ok(Datum::text(&columns));
     }
-    let listed = if own.kinds == [true; 3] || own.kinds == [false; 3] {
+    let listed = if statistics.kinds == [true; 3] || statistics.kinds == [false; 3] {
         String::new()
     } else {
-        format!(" ({})", Vec::from_iter(kinds(own).map(|kind| kind.0)).join(", "))
+        format!(" ({})", Vec::from_iter(kinds(statistics).map(|kind| kind.0)).join(", "))
     };
     let from = super::names::relation_name(context, &catalog, &Relation::Table(table.clone()));
-    let (schema, name) = (identifier(&own.schema_in(table, &catalog)), identifier(&own.name));
+    let schema = identifier(&statistics.schema_in(table, &catalog));
+    let name = identifier(&statistics.name);
     Ok(Datum::text(&format!("CREATE STATISTICS {schema}.{name}{listed} ON {columns} FROM {from}")))
 }
 
 impl RowBuilder {
     fn letter(self, column: &str, letter: Option<char>) -> Self {
         match letter {
-            Some(own) => self.text(column, &own.to_string()),
+            Some(letter) => self.text(column, &letter.to_string()),
             None => self,
         }
     }
@@ -181,7 +197,7 @@ impl RowBuilder {
                     .set("reloptions", listed(&table.tuning.parameters))
                     .oid("reloftype", table.of_type.unwrap_or(0));
                 (
-                    line.letter("relreplident", table.tuning.replica.map(|own| own.0)),
+                    line.letter("relreplident", table.tuning.replica.map(|identity| identity.0)),
                     table.tuning.is_unlogged,
                 )
             }
@@ -189,19 +205,19 @@ impl RowBuilder {
                 self.set("reloptions", listed(&table.indexes[*at].options.tuning.parameters)),
                 table.tuning.is_unlogged,
             ),
-            Relation::Sequence(own) => (self, own.is_unlogged),
+            Relation::Sequence(sequence) => (self, sequence.is_unlogged),
             Relation::View(_) => (self, false),
         };
         line.letter("relpersistence", is_unlogged.then_some('u'))
     }
 
     /// Adds the settings of a column to its row in `pg_attribute`.
-    pub(crate) fn tuned_column(self, own: &ColumnTuning) -> Self {
-        self.set("attoptions", listed(&own.parameters))
-            .int4("attstattarget", own.statistics.unwrap_or(-1))
-            .letter("attstorage", own.storage)
-            .letter("attcompression", own.compression)
-            .collated(own.collation)
+    pub(crate) fn tuned_column(self, tuning: &ColumnTuning) -> Self {
+        self.set("attoptions", listed(&tuning.parameters))
+            .int4("attstattarget", tuning.statistics.unwrap_or(-1))
+            .letter("attstorage", tuning.storage)
+            .letter("attcompression", tuning.compression)
+            .collated(tuning.collation)
     }
 
     /// Sets `attcollation`, if a column has a collation of its own.
@@ -215,10 +231,10 @@ impl RowBuilder {
 
 /// Returns the word for a key in the generated name of an index.
 pub fn key_name(expr: &Expr) -> String {
-    Some(column_name(expr)).filter(|own| own != "?column?").unwrap_or_else(|| "expr".to_owned())
+    Some(column_name(expr)).filter(|name| name != "?column?").unwrap_or_else(|| "expr".to_owned())
 }
 
 /// Does the same for a stored key.
 pub fn stored_key_name(stored: &StoredSql) -> String {
-    parse_expression(&stored.text).map_or_else(|_| "expr".to_owned(), |own| key_name(&own))
+    parse_expression(&stored.text).map_or_else(|_| "expr".to_owned(), |expr| key_name(&expr))
 }

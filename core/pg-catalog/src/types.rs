@@ -36,7 +36,7 @@ pub fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
         -1 if ty
             .element()
             .or_else(|| Some(ty.range_family()?.bound))
-            .is_some_and(|own| layout(&own).0 == "d") =>
+            .is_some_and(|inner_type| layout(&inner_type).0 == "d") =>
         {
             "d"
         }
@@ -49,7 +49,7 @@ pub fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
     };
     let collation = match ty.innermost() {
         DataType::Name => C_COLLATION,
-        own if own.category() == b'S' => DEFAULT_COLLATION,
+        innermost if innermost.category() == b'S' => DEFAULT_COLLATION,
         _ => 0,
     };
     (align, storage, collation)
@@ -57,23 +57,25 @@ pub fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
 
 /// Returns the OID and the modifier of a type with its domain or precision.
 pub fn declared(ty: &DataType, rules: TypeRules) -> (u32, i32) {
-    rules
-        .domain
-        .map_or((ty.oid(), rules.precision.map_or(ty.typmod(), |own| own.typmod(ty))), |domain| {
-            (domain, -1)
-        })
+    rules.domain.map_or(
+        (ty.oid(), rules.precision.map_or(ty.typmod(), |precision| precision.typmod(ty))),
+        |domain| (domain, -1),
+    )
 }
 
 /// Returns the rules of each column of a view. The catalog keeps them, because they follow from the bound query.
 pub(crate) fn view_rules(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Rc<Vec<TypeRules>> {
-    let (cache, key) = (&source.catalog.compiled, (view.oid, u32::MAX));
-    if let Some(known) = cache.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok()) {
+    let cache = &source.catalog.compiled;
+    let key = (view.oid, u32::MAX);
+    if let Some(known) =
+        cache.borrow().get(&key).and_then(|cached| Rc::clone(cached).downcast().ok())
+    {
         return known;
     }
     let table =
         view_as_table(view, &WithSystemViews(super::scope(source.context, &source.catalog)));
     let Ok(table) = table else { return Rc::new(vec![TypeRules::default(); view.columns.len()]) };
-    let rules = Rc::new(Vec::from_iter(table.columns.iter().map(|own| own.rules)));
+    let rules = Rc::new(Vec::from_iter(table.columns.iter().map(|column| column.rules)));
     cache.borrow_mut().insert(key, rules.clone());
     rules
 }
@@ -82,7 +84,7 @@ pub(crate) fn view_rules(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Rc<V
 pub(crate) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Vec<Row> {
     let mut rows = Vec::new();
     for (at, (column, rules)) in view.columns.iter().zip(&*view_rules(source, view)).enumerate() {
-        let own = Attribute {
+        let view_attribute = Attribute {
             relation: view.oid,
             number: at + 1,
             name: &column.name,
@@ -92,7 +94,8 @@ pub(crate) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) ->
             generated: None,
         };
         let (ty, modifier) = declared(&column.ty, *rules);
-        let line = attribute(source, &own).oid("atttypid", ty).int4("atttypmod", modifier);
+        let line =
+            attribute(source, &view_attribute).oid("atttypid", ty).int4("atttypmod", modifier);
         rows.push(line.collated(view.settings.collations.get(&at).copied()).done());
     }
     rows
@@ -103,7 +106,7 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> RowBuil
     // Composite types show the functions of `record`.
     let [input, output, receive, send] = type_functions(match ty {
         DataType::Enum(_) => ENUMS,
-        DataType::Range(own) if own.is_multirange => oid::INT4MULTIRANGE,
+        DataType::Range(range) if range.is_multirange => oid::INT4MULTIRANGE,
         DataType::Range(_) => oid::INT4RANGE,
         DataType::Row(_) => oid::RECORD,
         _ => ty.oid(),
@@ -122,8 +125,10 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> RowBuil
     } else {
         ty.element().or(ty.geometric_part()).map_or(0, |element| element.oid())
     };
+
+    // An array type and a composite pseudo-type have no array type.
     let array = Some(DataType::array_of(ty.clone()))
-        .filter(|own| !own.is_nested() && (kind != "c" || !ty.is_pseudo()));
+        .filter(|array_type| !array_type.is_nested() && (kind != "c" || !ty.is_pseudo()));
     source
         .line()
         .oid("oid", ty.oid())
@@ -139,7 +144,7 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> RowBuil
         .text("typdelim", &ty.delimiter().to_string())
         .oid("typrelid", if kind == "c" { ty.oid() } else { 0 })
         .oid("typelem", element)
-        .oid("typarray", array.map_or(0, |own| own.oid()))
+        .oid("typarray", array.map_or(0, |array_type| array_type.oid()))
         .oid("typinput", input)
         .oid("typoutput", output)
         .oid("typreceive", receive)
@@ -151,7 +156,10 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> RowBuil
 }
 
 pub(crate) fn types(source: &Source<'_>) -> Vec<Row> {
-    let (scope, mut rows) = (super::scope(source.context, &source.catalog), Vec::new());
+    let scope = super::scope(source.context, &source.catalog);
+    let mut rows = Vec::new();
+
+    // Add the built-in types and those of the installed extensions.
     for oid in
         TYPES.iter().flat_map(|ty| [ty.oid, ty.array_oid]).filter(|oid| source.wants("oid", *oid))
     {
@@ -167,6 +175,8 @@ pub(crate) fn types(source: &Source<'_>) -> Vec<Row> {
                 .map(|(ty, schema)| line(source, &ty, schema, SUPERUSER_OID).done()),
         );
     }
+
+    // Add the row types of system views and of relations.
     rows.extend(of_system_views(source));
     for relation in source.relations() {
         let Some(ty) = source.catalog.row_type(relation.oid()) else { continue };
@@ -175,9 +185,11 @@ pub(crate) fn types(source: &Source<'_>) -> Vec<Row> {
                 .map(|ty| line(source, &ty, relation.schema(), relation.owner()).done()),
         );
     }
+
+    // Add the standard domains and the user-defined types.
     let is_wanted = |known: &&UserType| {
-        let own = &known.descriptor.definition;
-        source.wants("oid", own.oid) || source.wants("oid", own.array_oid)
+        let definition = &known.descriptor.definition;
+        source.wants("oid", definition.oid) || source.wants("oid", definition.array_oid)
     };
     source
         .catalog
@@ -216,14 +228,16 @@ fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
     let TypeDescriptor { definition, owner, shape, .. } = &*known.descriptor;
     let collation =
         source.catalog.domain_collation(Some(definition.oid)).unwrap_or(layout(&known.ty).2);
-    let mut own =
+    let mut type_row =
         line(source, &known.ty, &definition.schema, *owner).oid("typcollation", collation);
+
+    // A domain starts with the row of its base type, and replaces the columns that differ.
     if let TypeShape::Domain(domain) = shape {
         let (base, modifier) = declared(&domain.base, domain.rules);
         let default = domain.default.as_ref().map_or(Datum::Null, |text| {
             Datum::text(&super::definition::value(source.context, text, &domain.base, false))
         });
-        own = own
+        type_row = type_row
             .oid("oid", definition.oid)
             .text("typname", &definition.name)
             .text("typtype", "d")
@@ -240,7 +254,7 @@ fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
     }
     let array = line(source, &DataType::array_of(known.ty.clone()), &definition.schema, *owner);
     [
-        own.done(),
+        type_row.done(),
         array
             .oid("oid", definition.array_oid)
             .text("typname", &format!("_{}", definition.name))
@@ -320,15 +334,15 @@ pub(crate) fn domain_checks(
 /// The rows of `pg_constraint` for domains.
 pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
     let line = |(known, check): (&UserType, &CheckDescriptor)| {
-        let own = &known.descriptor.definition;
+        let definition = &known.descriptor.definition;
         source
             .line()
             .oid("oid", check.oid)
             .text("conname", &check.name)
-            .oid("connamespace", source.namespace(&own.schema))
+            .oid("connamespace", source.namespace(&definition.schema))
             .text("contype", "c")
             .bool("convalidated", check.valid)
-            .oid("contypid", own.oid)
+            .oid("contypid", definition.oid)
             .bool("conislocal", true)
             .done()
     };
@@ -359,19 +373,19 @@ pub(crate) fn check_definition(
 /// `pg_range`
 pub(crate) fn ranges(source: &Source<'_>) -> Vec<Row> {
     let line = |ty: &DataType| {
-        let own = ty.range_family().filter(|own| own.range == *ty)?;
-        let class = OperatorClass::default_of("btree", &own.bound).map_or(0, |class| class.oid);
-        let line = source.line().oid("rngtypid", ty.oid()).oid("rngsubtype", own.bound.oid());
-        Some(line.oid("rngmultitypid", own.multirange.oid()).oid("rngsubopc", class))
+        let family = ty.range_family().filter(|family| family.range == *ty)?;
+        let class = OperatorClass::default_of("btree", &family.bound).map_or(0, |class| class.oid);
+        let line = source.line().oid("rngtypid", ty.oid()).oid("rngsubtype", family.bound.oid());
+        Some(line.oid("rngmultitypid", family.multirange.oid()).oid("rngsubopc", class))
     };
     let defined = source.catalog.types(source.database).filter_map(|known| {
-        let TypeShape::Range(own) = &known.descriptor.shape else { return None };
-        let line = line(&known.ty)?.oid("rngsubtype", own.domain.unwrap_or(own.bound.oid()));
-        Some(line.oid("rngcollation", own.collation).oid("rngsubdiff", own.difference))
+        let TypeShape::Range(range) = &known.descriptor.shape else { return None };
+        let line = line(&known.ty)?.oid("rngsubtype", range.domain.unwrap_or(range.bound.oid()));
+        Some(line.oid("rngcollation", range.collation).oid("rngsubdiff", range.difference))
     });
     RANGES
         .iter()
-        .filter_map(|own| line(&DataType::compound(own[0])))
+        .filter_map(|range_oids| line(&DataType::compound(range_oids[0])))
         .chain(defined)
         .map(RowBuilder::done)
         .collect()

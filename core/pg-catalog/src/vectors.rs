@@ -6,15 +6,17 @@ use crate::rows::Source;
 
 /// Returns the state of each vector index on this node.
 pub(crate) fn graphs(source: &Source<'_>) -> Vec<Row> {
-    let (services, mut rows) = (&source.context.services, Vec::new());
-    for table in source.catalog.tables(source.database).filter(|own| own.routing().is_none()) {
-        for index in table.indexes.iter().filter(|own| own.options.is_approximate()) {
+    let services = &source.context.services;
+    let mut rows = Vec::new();
+    for table in source.catalog.tables(source.database).filter(|table| table.routing().is_none()) {
+        for index in table.indexes.iter().filter(|index| index.options.is_approximate()) {
             let (size, is_refused) = services.common.vectors.state(table, index);
             let state = match size {
                 None if is_refused => "too large",
                 None => "not loaded",
-                Some(own)
-                    if own.linked < own.points && services.analytic().large_rows <= own.points =>
+                Some(graph_size)
+                    if graph_size.linked < graph_size.points
+                        && services.analytic().large_rows <= graph_size.points =>
                 {
                     "linking"
                 }

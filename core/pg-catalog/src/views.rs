@@ -16,9 +16,9 @@ pub fn find_view(
     if let Some(schema) = schema {
         return view(schema, name);
     }
-    let place = |schema: &str| scope.path.iter().position(|own| own == schema);
+    let place = |schema: &str| scope.path.iter().position(|path_schema| path_schema == schema);
     let (earlier, found) = match view(PG_CATALOG, name) {
-        Some(own) => (scope.before_catalog().len(), own),
+        Some(catalog_view) => (scope.before_catalog().len(), catalog_view),
         None => (place(INFORMATION_SCHEMA)?, view(INFORMATION_SCHEMA, name)?),
     };
     scope
@@ -30,5 +30,5 @@ pub fn find_view(
 
 /// As [`find_view`], for a name in a statement.
 pub fn named_view(scope: CatalogScope<'_>, name: &ObjectName) -> Option<&'static View> {
-    find_view(scope, name.schema().map(|own| own.text.as_str()), &name.name().text)
+    find_view(scope, name.schema().map(|schema| schema.text.as_str()), &name.name().text)
 }

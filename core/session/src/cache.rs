@@ -153,8 +153,9 @@ impl Session {
     pub(crate) async fn prepare_for_call(&mut self, sql: &str) -> Result<Rc<Prepared>, SqlError> {
         self.services.catalog.follow(&self.services.source).await;
         let is_shared = self.shares_catalog();
-        let (database, path, version) =
-            (self.database.oid, self.search_path(), self.last_catalog().version());
+        let database = self.database.oid;
+        let path = self.search_path();
+        let version = self.last_catalog().version();
         // The types of parameters and the names of columns belong to one catalog.
         let key = format!("\0{database} {} {version} {sql}", self.policy_role());
         if let Some(entry) = self.instance.plans.borrow().entries.get(&key)

@@ -53,6 +53,7 @@ impl Session {
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
             }
             (CopySource::Table { name, columns }, false) => {
+                // Copy a table as a query of its columns.
                 let table = ddl::used_table(
                     &context,
                     name,
@@ -88,7 +89,8 @@ impl Session {
             ddl::used_table(context, name, TableUse::Write, privilege::INSERT, context.facts.wait)
                 .await?;
         let table = with_referenced(table, context).await?;
-        let (catalog, oid) = (context.catalog()?, table.oid);
+        let catalog = context.catalog()?;
+        let oid = table.oid;
         for at in read::columns(&table, columns)? {
             context.authorize(
                 &catalog,
@@ -99,6 +101,8 @@ impl Session {
         if context.applier().is_some() {
             context.check_applied(&catalog, oid)?;
         }
+
+        // COPY FROM does not apply policies, so it refuses a table whose policies apply to the role.
         let authority = Authority { role: self.policy_role(), ..context.authority(&catalog) };
         if authority.policies(oid).is_some() {
             let message = "COPY FROM not supported with row-level security";
@@ -127,6 +131,7 @@ impl Session {
         columns: &[Name],
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
+        // Prepare the load, and request the data from the client.
         let mut sink = CopyIn::new(context, Rc::clone(&table), columns, copy).await?;
         let width = u16::try_from(sink.width()).unwrap_or(u16::MAX);
         let format = u8::from(copy.options.format == CopyFormat::Binary);
@@ -141,6 +146,8 @@ impl Session {
         if copy.options.freeze {
             read::check_freeze(&table, context)?;
         }
+
+        // Load each piece until the client ends the COPY. A caller of the API gets a request for each further piece.
         loop {
             let request = match self.next_request().await {
                 Ok(request) => request,
@@ -186,9 +193,11 @@ impl Session {
                 "COPY query must have a RETURNING clause",
             ));
         };
+
+        // Announce the format and the number of columns.
         let out = CopyOut::new(
             Rc::clone(fields),
-            read::options_for(copy, &Vec::from_iter(fields.iter().map(|own| &*own.name)))?,
+            read::options_for(copy, &Vec::from_iter(fields.iter().map(|field| &*field.name)))?,
             context,
         )?;
         let width = u16::try_from(fields.len()).unwrap_or(u16::MAX);
@@ -203,6 +212,8 @@ impl Session {
             Some(header) => [header, bytes].concat().into(),
             None => bytes,
         };
+
+        // Send the rows in batches. Wait for a slow client, and pause when the time slice is spent.
         let mut cursor = Cursor::start(plan, context).await?;
         let mut count = 0u64;
         while let Fetched::Rows(rows) = cursor.next(u64::MAX).await? {
@@ -253,7 +264,7 @@ async fn with_referenced(
     context: &ExecContext,
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let catalog = context.catalog()?;
-    let keys = catalog.partition_tree(&table).flat_map(|own| &own.foreign_keys);
+    let keys = catalog.partition_tree(&table).flat_map(|member_table| &member_table.foreign_keys);
     for oid in std::collections::BTreeSet::from_iter(keys.map(|key| key.table)) {
         ddl::used_oid(context, oid).await?;
     }

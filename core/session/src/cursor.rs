@@ -35,6 +35,8 @@ impl Session {
         open: &Rc<OpenTransaction>,
     ) -> Result<String, SqlError> {
         let name = &declare.name.text;
+
+        // Check that the session can declare a cursor with this name.
         if !declare.hold && self.transactions.block.is_absent() {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -47,6 +49,8 @@ impl Session {
             let message = "too many portals";
             return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
+
+        // Plan the query with the parameters of DECLARE, and start it.
         let text = Rc::clone(&request.prepared.text);
         let query = Rc::new(Statement::Query(declare.query.clone()));
         let mut prepared = Prepared::raw(Rc::clone(&text), query);
@@ -55,6 +59,8 @@ impl Session {
         prepared.fields.clone_from(&plan.fields);
         let context = self.context(open, &request.parameters);
         let source = Cursor::start(&plan, &context).await?;
+
+        // Register the cursor for `pg_cursors` and WHERE CURRENT OF.
         let line = self.objects.add_cursor(CursorLine {
             name: name.clone(),
             statement: text,
@@ -68,9 +74,13 @@ impl Session {
         });
         let memory = KeptMemory::new(&self.objects);
         let mut cursor = Declared::new(source, declare.scroll, memory, line);
+
+        // Outside a block the transaction ends with this statement, so the cursor must keep its rows now.
         if !self.in_block() {
             cursor.keep().await?;
         }
+
+        // Store the cursor as a portal.
         let portal = Portal {
             prepared: Rc::new(prepared),
             parameters: Rc::clone(&request.parameters),
@@ -91,7 +101,8 @@ impl Session {
         if !self.portals.values().any(is_declared) {
             return Ok(());
         }
-        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let inbox = Rc::clone(&self.inbox);
+        let expiry = self.statement_expiry();
         let portals = &mut self.portals;
         let work = async {
             for portal in portals.values_mut() {
@@ -116,7 +127,8 @@ impl Session {
                 && portal.prepared.fields.is_some()
         };
         let Some(portal) = self.portals.get_mut(name).filter(is_open) else { return Ok(()) };
-        let (prepared, parameters) = (Rc::clone(&portal.prepared), Rc::clone(&portal.parameters));
+        let prepared = Rc::clone(&portal.prepared);
+        let parameters = Rc::clone(&portal.parameters);
         let source = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Running(source) => *source,
             _ => self.start_portal(&prepared, &parameters).await?, // it is fresh
@@ -153,12 +165,18 @@ impl Session {
             return Ok(tag);
         }
         Box::pin(self.declare_portal(name)).await?;
-        let Some(Portal { state: PortalState::Declared(cursor), prepared, formats: own, .. }) =
-            self.portals.get(name)
+        let Some(Portal {
+            state: PortalState::Declared(cursor),
+            prepared,
+            formats: portal_formats,
+            ..
+        }) = self.portals.get(name)
         else {
             return Err(no_cursor(name));
         };
-        let (cursor, prepared, own_formats) = (Rc::clone(cursor), Rc::clone(prepared), own.clone());
+        let cursor = Rc::clone(cursor);
+        let prepared = Rc::clone(prepared);
+        let own_formats = portal_formats.clone();
         if let (None, false, Some(fields)) = (formats, fetch.is_move, &prepared.fields) {
             self.replies.push(ClientReply::RowDescription(describe(fields, &own_formats)));
         }
@@ -177,7 +195,8 @@ impl Session {
         direction: FetchDirection,
         output: &mut Output<'_>,
     ) -> Result<(), SqlError> {
-        let (inbox, mut cursor) = (Rc::clone(&self.inbox), cursor.enter()?);
+        let inbox = Rc::clone(&self.inbox);
+        let mut cursor = cursor.enter()?;
         loop {
             let next = cursor.next_rows(direction, output.count);
             let rows = Self::guarded(&inbox, self.statement_expiry(), next).await?;
@@ -193,7 +212,7 @@ impl Session {
     #[inline]
     pub(crate) fn drop_closed_cursors(&mut self) {
         if self.objects.has_closed_cursors.take() {
-            self.portals.retain(|_, portal| !matches!(&portal.state, PortalState::Declared(own) if own.line.is_closed.get()));
+            self.portals.retain(|_, portal| !matches!(&portal.state, PortalState::Declared(cursor) if cursor.line.is_closed.get()));
         }
     }
 

@@ -179,11 +179,11 @@ impl Declared {
 
     /// Makes the cursor available to routines.
     pub(crate) fn shared(self, fields: Option<Rc<[Field]>>) -> Rc<SharedCursor> {
-        let own =
+        let shared_cursor =
             Rc::new(SharedCursor { line: Rc::clone(&self.line), fields, cursor: Mutex::new(self) });
-        let weak: Weak<SharedCursor> = Rc::downgrade(&own);
-        own.line.portal.get_or_init(|| weak);
-        own
+        let weak: Weak<SharedCursor> = Rc::downgrade(&shared_cursor);
+        shared_cursor.line.portal.get_or_init(|| weak);
+        shared_cursor
     }
 
     /// Returns the next rows, at most `count` and not more than a batch. Returns none at the end.
@@ -276,7 +276,9 @@ impl PortalCursor for SharedCursor {
 
     fn fetch(&self, direction: FetchDirection, keep: usize) -> Pending<'_, (u64, Vec<Row>)> {
         Box::pin(async move {
-            let (mut cursor, mut count, mut kept) = (self.enter()?, 0, Vec::new());
+            let mut cursor = self.enter()?;
+            let mut count = 0;
+            let mut kept = Vec::new();
             let mut memory = KeptMemory::new(&cursor.context.facts.objects);
             while let mut rows = cursor.next_rows(direction, count).await?
                 && !rows.is_empty()

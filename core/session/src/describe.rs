@@ -47,15 +47,17 @@ impl Session {
     /// Replies to a Parse that has added a statement.
     pub(crate) fn complete_parse(&mut self, name: String) {
         let prepared = self.statements.get(&name).map_or_else(Weak::new, Rc::downgrade);
-        let (since, descriptions) = (self.replies.mark(), [None, None]);
+        let since = self.replies.mark();
+        let descriptions = [None, None];
         self.just_parsed = Some(JustParsed { name, prepared, since, descriptions, messages: 0 });
         self.replies.push(ClientReply::ParseComplete);
     }
 
     /// Whether the client has received nothing about a statement.
     fn is_unreported(&self, prepared: &Rc<Prepared>) -> bool {
-        self.just_parsed.as_ref().is_some_and(|own| {
-            own.prepared.as_ptr() == Rc::as_ptr(prepared) && self.replies.is_buffered(own.since)
+        self.just_parsed.as_ref().is_some_and(|parsed| {
+            parsed.prepared.as_ptr() == Rc::as_ptr(prepared)
+                && self.replies.is_buffered(parsed.since)
         })
     }
 
@@ -69,7 +71,8 @@ impl Session {
 
     pub(crate) fn describe_portal(&mut self, name: &str) -> Result<(), SqlError> {
         let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
-        let (prepared, formats) = (Rc::clone(&portal.prepared), portal.formats.clone());
+        let prepared = Rc::clone(&portal.prepared);
+        let formats = portal.formats.clone();
         self.send_description(&prepared, formats);
         Ok(())
     }
@@ -79,8 +82,8 @@ impl Session {
             return self.replies.push(ClientReply::NoData);
         };
         if self.is_unreported(prepared) {
-            let mut slots = self.just_parsed.iter_mut().flat_map(|own| &mut own.descriptions);
-            match (slots.find(|own| own.is_none()), &formats) {
+            let mut slots = self.just_parsed.iter_mut().flat_map(|parsed| &mut parsed.descriptions);
+            match (slots.find(|slot| slot.is_none()), &formats) {
                 (Some(slot), Formats::All(_)) => *slot = Some((self.replies.mark(), formats)),
                 _ => self.just_parsed = None, // the columns are final
             }
@@ -124,7 +127,8 @@ impl Session {
         let Ok(planned) = self.plan_in(prepared, &open).await else { return Ok(true) };
         let Ok(Some(table)) = self.use_tables(&planned, &open) else { return Ok(false) };
         if let Err(error) = self.await_tables(table, &planned, &open).await {
-            let (prepared, parameters) = (Rc::clone(prepared), Rc::from([]));
+            let prepared = Rc::clone(prepared);
+            let parameters = Rc::from([]);
             let request = Request { prepared, parameters, formats: None, autocommit };
             let Some(block) = self.repeatable_block(&request, &error) else { return Err(error) };
             Box::pin(self.replay(block, error)).await?;
@@ -145,10 +149,10 @@ impl Session {
 
     /// Returns the statement of the last Parse if a block has neither executed it nor sent its replies.
     pub(crate) fn unexecuted(&self) -> Option<Rc<Prepared>> {
-        self.just_parsed.as_ref()?.prepared.upgrade().filter(|own| {
+        self.just_parsed.as_ref()?.prepared.upgrade().filter(|prepared| {
             self.transactions.block == Block::Explicit
-                && matches!(own.work, Work::Planned(_))
-                && self.is_unreported(own)
+                && matches!(prepared.work, Work::Planned(_))
+                && self.is_unreported(prepared)
         })
     }
 
@@ -173,7 +177,7 @@ impl Session {
         mut error: SqlError,
     ) -> Result<(), SqlError> {
         for _ in 0..knob::statement_plans_max() {
-            let Some(old) = self.portals.get(name).map(|own| Rc::clone(&own.prepared)) else {
+            let Some(old) = self.portals.get(name).map(|portal| Rc::clone(&portal.prepared)) else {
                 break;
             };
             self.renew_columns(&old, error).await?;
@@ -194,13 +198,17 @@ impl Session {
         old: &Rc<Prepared>,
         error: SqlError,
     ) -> Result<Rc<Prepared>, SqlError> {
-        let mut portals = self.portals.values().filter(|own| Rc::ptr_eq(&own.prepared, old));
+        let mut portals = self.portals.values().filter(|portal| Rc::ptr_eq(&portal.prepared, old));
         let is_possible = is_result_changed(&error)
             && matches!(old.work, Work::Planned(_))
             && self.is_unreported(old)
-            && portals.all(|own| matches!(own.formats, Formats::All(_)));
-        let parsed = self.just_parsed.take().filter(|own| {
-            is_possible && self.statements.get(&own.name).is_some_and(|it| Rc::ptr_eq(it, old))
+            && portals.all(|portal| matches!(portal.formats, Formats::All(_)));
+        let parsed = self.just_parsed.take().filter(|parsed| {
+            is_possible
+                && self
+                    .statements
+                    .get(&parsed.name)
+                    .is_some_and(|prepared| Rc::ptr_eq(prepared, old))
         });
         let Some((parsed, statement)) = parsed.zip(old.statement.clone()) else {
             return Err(error);
@@ -210,7 +218,7 @@ impl Session {
         self.statements.remove(&parsed.name);
         self.add_prepared(parsed.name.clone(), new, false)?;
         let new = self.prepared(&parsed.name)?;
-        for portal in self.portals.values_mut().filter(|own| Rc::ptr_eq(&own.prepared, old)) {
+        for portal in self.portals.values_mut().filter(|portal| Rc::ptr_eq(&portal.prepared, old)) {
             portal.prepared = Rc::clone(&new);
         }
         for (at, formats) in parsed.descriptions.iter().flatten() {

@@ -102,7 +102,9 @@ impl Session {
         let text: Rc<str> = Rc::from(sql);
         let Some(parsed) = self.parsed(sql, shardforge_parser::parse_one).await? else {
             let work = Work::Empty;
-            let (parameters, fields, line) = (Vec::new(), None, None);
+            let parameters = Vec::new();
+            let fields = None;
+            let line = None;
             return Ok(Prepared {
                 text,
                 statement: None,
@@ -144,6 +146,8 @@ impl Session {
             Some(open) => self.plan(statement, hints, open.catalog().await?),
             None => self.plan_outside(statement, hints).await,
         };
+
+        // A statement with a plan keeps it, unless the plan depends on uncommitted schema changes.
         if let Work::Planned(slot) = &prepared.work {
             let plan = plan(&statement).await?;
             prepared.parameters = plan.parameters.clone();
@@ -153,6 +157,8 @@ impl Session {
             }
             return Ok(prepared);
         }
+
+        // A utility statement has the parameters of the query that it contains.
         let inner = match &*statement {
             Statement::DeclareCursor(declare) => Some(Statement::Query(declare.query.clone())),
             Statement::Explain(wanted)
@@ -321,6 +327,7 @@ impl Session {
         values: Vec<Option<Bytes>>,
         formats: (Vec<i16>, Vec<i16>),
     ) -> Result<(), SqlError> {
+        // Check that the portal can be created, and that the statement can run in this transaction.
         let prepared = self.prepared(statement)?;
         if !portal.is_empty() && self.portals.contains_key(&portal) {
             let message = format!("cursor \"{portal}\" already exists");
@@ -333,6 +340,8 @@ impl Session {
         if let Some(statement) = &prepared.statement {
             self.check_runnable(statement)?;
         }
+
+        // Decode the parameters, and check the formats of the result.
         let parameters = self.decode_parameters(statement, &prepared, &values, &formats.0);
         let parameters = parameters.inspect_err(|_| self.observe_start(&prepared.text))?;
         let columns = prepared.fields.as_ref().map_or(0, |fields| fields.len());
@@ -343,6 +352,8 @@ impl Session {
             );
             return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, message));
         };
+
+        // Create the portal. It does not run before Execute.
         let depth = self.transactions.savepoints.len();
         let fresh = Portal {
             prepared,
@@ -434,8 +445,11 @@ impl Session {
         rows_max: u32,
     ) -> Result<(), SqlError> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
+
+        // The portal counts as done unless a step below stores another state.
         let state = std::mem::replace(&mut portal.state, PortalState::Done);
-        let (prepared, parameters) = (Rc::clone(&portal.prepared), Rc::clone(&portal.parameters));
+        let prepared = Rc::clone(&portal.prepared);
+        let parameters = Rc::clone(&portal.parameters);
         let formats = portal.formats.clone();
         let completion = match state {
             PortalState::Done => {
@@ -449,6 +463,7 @@ impl Session {
             }
             PortalState::Declared(cursor) => self.execute_cursor(name, cursor, rows_max).await?,
             PortalState::Fresh => {
+                // The statement is its own transaction if Sync follows or if it must run alone. Otherwise it joins a batch.
                 let autocommit = self.inbox.is_sync_next()
                     || prepared.statement.as_deref().is_some_and(runs_alone);
                 if !autocommit && self.transactions.block == Block::Idle {
@@ -519,7 +534,8 @@ impl Session {
             open.end_bulk_loads();
             return Ok(());
         }
-        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let inbox = Rc::clone(&self.inbox);
+        let expiry = self.statement_expiry();
         let portals = &mut self.portals;
         let work = async {
             for portal in portals.values_mut() {

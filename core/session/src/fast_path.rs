@@ -105,6 +105,7 @@ impl Session {
     }
 
     fn cached_batch(&self, queue: &VecDeque<ClientRequest>) -> Option<Batch> {
+        // The queue must begin with Bind, Describe, Execute and Sync for the unnamed portal, without a limit of rows.
         let (Some(bind), Some(describe), Some(execute), Some(ClientRequest::Sync)) =
             (queue.front(), queue.get(1), queue.get(2), queue.get(3))
         else {
@@ -130,6 +131,8 @@ impl Session {
         if !portal.is_empty() || !described.is_empty() || !run.is_empty() {
             return None;
         }
+
+        // The plan and the row must be cached.
         let prepared = self.statements.get(statement)?;
         let planned = self.cached_plan(prepared)?;
         let formats = Formats::given(result_formats, planned.fields.as_ref()?.len())?;
@@ -156,7 +159,8 @@ impl Session {
     /// Reads the row of a query. Returns `None` if it would have to wait. The inner `None` means that there is no
     /// such row.
     fn cached_row(&self, planned: &Planned, parameters: &[Datum]) -> Option<Option<Found>> {
-        let (query, access) = (planned.row_query.as_ref()?, planned.access.as_ref()?);
+        let query = planned.row_query.as_ref()?;
+        let access = planned.access.as_ref()?;
         if parameters.len() < planned.parameters.len() {
             return None;
         }
@@ -179,7 +183,9 @@ impl Session {
             }
             _ => None, // a transaction must begin first, or has failed
         };
-        found.filter(|found| !found.as_ref().is_some_and(|own| has_references(&own.row)))
+        found.filter(|found| {
+            !found.as_ref().is_some_and(|cached_row| has_references(&cached_row.row))
+        })
     }
 
     /// Requests the timestamp of a statement together with its first row, if its cached plan begins with one. A statement that
@@ -198,7 +204,8 @@ impl Session {
         {
             return Ok(());
         }
-        let (row, version) = (first_row(&planned, &request.parameters), planned.catalog_version);
+        let row = first_row(&planned, &request.parameters);
+        let version = planned.catalog_version;
         let is_blind = || match &row {
             Some(row) => planned.row_query.is_some() && open.txn.has_buffered(&row.place.2),
             None => is_blind_insert(&planned),

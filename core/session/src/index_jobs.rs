@@ -104,9 +104,13 @@ impl Session {
     ) -> Result<Completion, SqlError> {
         let statement = request.prepared.statement.as_deref().expect("a job has a statement");
         self.check_runnable(statement)?;
+
+        // Record the job in a transaction of its own, so that the cluster can continue it if this session ends.
         let recorded = self
             .job_step(Duration::ZERO, async |context| table_job::record(statement, context).await)
             .await?;
+
+        // If this session continues an earlier job, count the attempt.
         let counted = recorded
             .filter(|_| self.is_job)
             .map(|(relation, job)| JobId { relation, object: job.object });
@@ -119,11 +123,17 @@ impl Session {
             };
             counted.ok_or_else(refusal)?.begin_attempt(&self.services).await?;
         }
+
+        // Run the statement.
         let progress = (recorded.map_or(0, |(_, job)| job.object), 0);
-        self.services.common.change_progress(self.process, |own| *own = progress);
+        self.services
+            .common
+            .change_progress(self.process, |session_progress| *session_progress = progress);
         self.objects.has_table_job.set(true);
         let result = self.run_retried(request).await;
         self.objects.has_table_job.set(false);
+
+        // After an error, roll back and try to remove the record. If it remains, the cluster runs the job again.
         let (Err(error), Some(job)) = (&result, recorded) else { return result };
         self.transactions.abort(&self.services, Block::Idle).await;
         if let Some(counted) = counted {
@@ -151,9 +161,11 @@ impl Session {
                 is_counted = true;
             }
             let progress = (job.index, job.rows);
-            self.services.common.change_progress(self.process, |own| *own = progress);
-            let (began, begun) =
-                (self.services.clock.now().mono + job.pause, self.services.source.begun());
+            self.services
+                .common
+                .change_progress(self.process, |session_progress| *session_progress = progress);
+            let began = self.services.clock.now().mono + job.pause;
+            let begun = self.services.source.begun();
             let step =
                 self.job_step(job.pause, async |context| job.clone().step(context).await).await;
             let waits = matches!(&step, Ok(Some(next)) if next.is_waiting());
@@ -181,8 +193,9 @@ impl Session {
         mut pause: Duration,
         work: impl AsyncFn(&ExecContext) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        let (services, inbox, mut attempts) =
-            (Rc::clone(&self.services), Rc::clone(&self.inbox), 0);
+        let services = Rc::clone(&self.services);
+        let inbox = Rc::clone(&self.inbox);
+        let mut attempts = 0;
         let modes = Modes {
             level: IsolationLevel::ReadCommitted,
             read_only: false,
@@ -190,6 +203,7 @@ impl Session {
             allows_stale: false,
         };
         loop {
+            // Run the work in a new transaction, and commit it.
             let open = self.transactions.open(&services, modes, false);
             let context = self.context(&open, &Rc::from([]));
             let attempt = Box::pin(async {
@@ -204,6 +218,7 @@ impl Session {
                 failed => failed,
             };
             self.transactions.abort(&services, Block::Idle).await;
+            // Retry only after an error of class 40 or a lack of resources, and not if a routine raised the error.
             (attempts, pause) = (attempts + 1, knob::build_retry_pause());
             if knob::build_attempts_max() <= attempts
                 || !result.as_ref().is_err_and(|error| {
@@ -231,8 +246,11 @@ struct Unfinished {
 fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
     let mut all = Vec::new();
     for database in catalog.databases() {
-        for table in catalog.tables(database.oid).filter(|own| !is_temporary(&own.schema)) {
-            let name = |own| format!("{}.{}", quote_ident(&table.schema), quote_ident(own));
+        for table in catalog.tables(database.oid).filter(|table| !is_temporary(&table.schema)) {
+            let name = |object_name| {
+                format!("{}.{}", quote_ident(&table.schema), quote_ident(object_name))
+            };
+            // Find the index builds that have not failed, and the abandoned ones.
             let builds = table.indexes.iter().filter_map(|index| {
                 let build = index.options.build.filter(|build| {
                     build.phase != BuildPhase::Failed || build.attempts.is_abandoned
@@ -240,10 +258,14 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
                 let sql = format!("REINDEX INDEX CONCURRENTLY {}", name(&index.name));
                 Some((JobId::of_index(index.oid), sql, build.session, build.attempts))
             });
+            // Add the validations of constraints and the refreshes of materialized views.
             let jobs = table.open_jobs().map(|(job, constraint)| {
                 let sql = match constraint.map(quote_ident) {
-                    Some(own) => {
-                        format!("ALTER TABLE {} VALIDATE CONSTRAINT {own}", name(&table.name))
+                    Some(constraint_name) => {
+                        format!(
+                            "ALTER TABLE {} VALIDATE CONSTRAINT {constraint_name}",
+                            name(&table.name)
+                        )
                     }
                     None => format!("REFRESH MATERIALIZED VIEW CONCURRENTLY {}", name(&table.name)),
                 };
@@ -285,24 +307,28 @@ impl Instance {
                     continue;
                 }
                 let Some(catalog) =
-                    services.catalog.newest().filter(|own| checked != Some(own.version()))
+                    services.catalog.newest().filter(|newest| checked != Some(newest.version()))
                 else {
                     continue;
                 };
+                // An abandoned job raises an alarm and is not continued.
                 let mut builds = unfinished(&catalog);
                 let alarms = builds.extract_if(.., |job| job.is_abandoned).map(|job| {
                     format!("a job has failed in database {}: drop its object, or correct it and run {}", quote_ident(&job.database), job.sql)
                 });
                 services.job_alarms.replace(alarms.collect());
                 checked = builds.is_empty().then_some(catalog.version());
+                // Start a task for each owner that has none.
                 while let Some(owner) = builds.first().map(|build| build.owner) {
-                    let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
+                    let owner_builds: Vec<_> =
+                        builds.extract_if(.., |build| build.owner == owner).collect();
                     if !busy.borrow_mut().insert(owner) {
                         continue;
                     }
-                    let (instance, busy) = (Rc::clone(&self), Rc::clone(&busy));
+                    let instance = Rc::clone(&self);
+                    let busy = Rc::clone(&busy);
                     services.clock.spawn_detached(async move {
-                        for build in own {
+                        for build in owner_builds {
                             // Ignore a failure. The next check finds the build again.
                             let _ = instance.resume(build).await;
                         }
@@ -381,7 +407,8 @@ impl Instance {
         let mut caller = self.identify_node()?;
         caller.is_node = false; // so that operators see the session, and can cancel it
         caller.is_job = true;
-        let principal = caller.state.catalog.principals().find(|own| own.oid == role).cloned();
+        let principal =
+            caller.state.catalog.principals().find(|principal| principal.oid == role).cloned();
         caller.principal = principal
             .ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, "the role was dropped"))?;
         let usual = [

@@ -91,26 +91,28 @@ impl Instance {
 
     fn in_all_cells(&self, work: impl Fn(&Self) + Clone + Send + 'static) {
         work(self);
-        self.services.source.cells.broadcast(move |own: Rc<Self>| work(&own));
+        self.services.source.cells.broadcast(move |instance: Rc<Self>| work(&instance));
     }
 
     /// Lets the node accept clients from now on.
     pub fn accept(&self) {
-        self.in_all_cells(|own| {
-            own.refusal.send_if_modified(|refusal| refusal.take().is_some());
+        self.in_all_cells(|instance| {
+            instance.refusal.send_if_modified(|refusal| refusal.take().is_some());
         });
     }
 
     /// Lets the node refuse new clients with this error from now on: 57P03 without a majority, 57P01 during shutdown.
     pub fn refuse(&self, why: SqlError) {
-        self.in_all_cells(move |own| {
-            own.refusal.send_if_modified(|refusal| refusal.replace(why.clone()).is_none());
+        self.in_all_cells(move |instance| {
+            instance.refusal.send_if_modified(|refusal| refusal.replace(why.clone()).is_none());
         });
     }
 
     /// Ends every session of the node as soon as it is idle.
     pub fn stop_sessions(&self) {
-        self.in_all_cells(|own| own.connected.borrow().values().for_each(SessionHandle::stop));
+        self.in_all_cells(|instance| {
+            instance.connected.borrow().values().for_each(SessionHandle::stop)
+        });
     }
 
     /// Returns the number of the node's sessions that have completed their start-up.
@@ -133,8 +135,8 @@ impl Instance {
 
     /// Returns the sessions of this node, as far as they fit into a message.
     pub async fn sessions(&self) -> Vec<SessionView> {
-        let (mut sessions, mut left) =
-            (self.services.own_sessions().await, limit::PEER_FRAME_BYTES_MAX / 2);
+        let mut sessions = self.services.own_sessions().await;
+        let mut left = limit::PEER_FRAME_BYTES_MAX / 2;
         sessions
             .retain(|session| left.checked_sub(session.bytes()).map(|rest| left = rest).is_some());
         sessions
@@ -182,7 +184,8 @@ impl Instance {
         }
         let process = self.next_process(list);
         let secret = (self.services.random() >> 32) as u32;
-        let (cell, progress) = (self.services.source.cells.me(), (0, 0));
+        let cell = self.services.source.cells.me();
+        let progress = (0, 0);
         list.by_process
             .insert(process, ListedSession { cell, role, database: database.to_owned(), progress });
         self.connected.borrow_mut().insert(process, handle.clone());
@@ -235,7 +238,7 @@ impl Instance {
     fn has_remains(&self, process: u32) -> bool {
         let name = schema_of(process);
         self.services.catalog.newest().is_some_and(|catalog| {
-            catalog.databases().any(|own| catalog.has_schema(own.oid, &name))
+            catalog.databases().any(|database| catalog.has_schema(database.oid, &name))
         })
     }
 

@@ -98,7 +98,8 @@ pub(crate) struct LoginAttempt<'a> {
 impl LoginAttempt<'_> {
     /// Returns the verifier that the client must match, or `None` if it needs no password.
     pub(crate) fn challenge(&self) -> Result<Option<Verifier>, SqlError> {
-        let (config, origin) = (&self.instance.services.config, self.origin);
+        let config = &self.instance.services.config;
+        let origin = self.origin;
         if !config.tls_rule.admits(origin) {
             return Err(self.fail(sqlstate::INVALID_AUTHORIZATION, "TLS is required"));
         } else if origin.identity.is_some() && origin.certified_user() != Some(self.user) {
@@ -167,7 +168,8 @@ impl LoginAttempt<'_> {
     }
 
     fn fail_in(&self, counts: &ShortLock<FailedLogins>, state: SqlState, reason: &str) -> SqlError {
-        let (services, user) = (&self.instance.services, self.user);
+        let services = &self.instance.services;
+        let user = self.user;
         let is_recorded = counts.lock().count(services.clock.now().mono, user, self.origin.host());
         let record = || AuditRecord::new("login failed", user, &self.origin.address, reason);
         services.config.node_services.login_failed(is_recorded.then(record));
@@ -211,10 +213,8 @@ impl LoginAttempt<'_> {
         if is_recent()? {
             return Ok(());
         }
-        let (password, is_usable) = (
-            password.to_owned(),
-            verifier.iterations <= PLAIN_ITERATIONS_MAX && !password.contains('\0'),
-        );
+        let is_usable = verifier.iterations <= PLAIN_ITERATIONS_MAX && !password.contains('\0');
+        let password = password.to_owned();
         self.judge(services.compute(move || Ok(is_usable && verifier.accepts(&password))).await?)
     }
 
@@ -224,7 +224,9 @@ impl LoginAttempt<'_> {
         credential: &Credential,
         token: Option<&BearerToken>,
     ) -> Result<bool, SqlError> {
-        let (logins, now) = (&self.instance.logins, self.instance.services.clock.now());
+        // Clear the set of recent logins when it is too old or too large.
+        let logins = &self.instance.logins;
+        let now = self.instance.services.clock.now();
         if RECENT_FOR <= now.mono.since(logins.recent_since.get())
             || RECENT_MAX <= logins.recent.borrow().len()
         {
@@ -241,6 +243,8 @@ impl LoginAttempt<'_> {
         let is_valid = |verifier: &_| {
             token.is_some_and(|token| token.is_valid(secret, verifier, now.wall.unix_ms() / 1_000))
         };
+
+        // If the role needs a password, the call must have that password or a valid token.
         let has_password = match (verifier, password) {
             (None, _) => false,
             (Some(verifier), Some(password)) => {
@@ -264,6 +268,8 @@ impl LoginAttempt<'_> {
             }
         };
         self.principal()?;
+
+        // Only the first of the recent logins with this credential gets an audit record.
         if logins.recent.borrow_mut().insert(digest) {
             self.record("API, ");
         }

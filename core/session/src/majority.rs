@@ -58,8 +58,8 @@ impl Session {
     }
 
     fn check_without_majority(&self, statement: &Statement) -> Result<(), SqlError> {
-        let (properties, staleness_max) =
-            (statement.properties(), self.services.server.borrow().staleness_max);
+        let properties = statement.properties();
+        let staleness_max = self.services.server.borrow().staleness_max;
         let allows_stale =
             self.transactions.modes().unwrap_or_else(|| self.default_modes()).allows_stale;
         match &self.transactions.open {

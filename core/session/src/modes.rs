@@ -113,7 +113,8 @@ impl Session {
         };
         let Some(open) = self.transactions.open.clone().filter(is_pending) else { return Ok(()) };
         let context = self.context(&open, &Rc::from([]));
-        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let inbox = Rc::clone(&self.inbox);
+        let expiry = self.statement_expiry();
         let work = async {
             open.catalog().await?;
             let mut modes = ConstraintModes::default();

@@ -85,6 +85,8 @@ impl Session {
     ) -> Result<(), SqlError> {
         let services = Rc::clone(&self.services);
         let (notifications, changes) = pending.into_parts();
+
+        // Prepare the notifications and LISTEN before the commit, while a failure can still abort the transaction.
         let listens = changes.iter().any(|change| matches!(change, ListenChange::Listen(_)));
         let prepared = self.prepare_notifications(listens, !notifications.is_empty()).await;
         let Preparation { start, reservation } = match prepared {
@@ -96,14 +98,19 @@ impl Session {
             }
         };
         let origin = (self.database.oid, self.process);
+
+        // The channels of the session change only if the commit succeeds.
         let result = self.transactions.commit(&services).await;
         if result.is_ok() {
             self.change_channels(changes, &start);
         }
         self.leave_if_silent();
         result?;
+
+        // Publish the notifications. A session that listens to them itself waits for their delivery.
         if let Some(reservation) = reservation {
-            let (at, is_own) = (reservation.at(), self.listener.wants(&notifications));
+            let at = reservation.at();
+            let is_own = self.listener.wants(&notifications);
             if !services.notifier.publish(reservation, origin, notifications).await {
                 let message = "the notifications of the transaction may be lost";
                 self.warn(sqlstate::WARNING, message);

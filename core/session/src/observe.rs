@@ -34,8 +34,8 @@ impl Session {
         if !all.contains_key(&self.database.oid) {
             let catalog = self.last_catalog();
             // Another cell may have a newer catalog.
-            all.retain(|oid, own| {
-                1 < Arc::strong_count(own)
+            all.retain(|oid, counters| {
+                1 < Arc::strong_count(counters)
                     || catalog.databases().any(|database| database.oid == *oid)
             });
         }
@@ -77,11 +77,11 @@ impl Session {
         if self.observed.is_hidden {
             return;
         }
-        let (telemetry, now, owner) = (
-            &self.services.telemetry,
-            self.services.clock.now(),
-            (self.role().oid, self.database.oid),
-        );
+        let telemetry = &self.services.telemetry;
+        let now = self.services.clock.now();
+        let owner = (self.role().oid, self.database.oid);
+
+        // Find the counters of the statement for this role and database. The prepared statement caches them.
         let known = prepared.counters.borrow().upgrade().filter(|counters| counters.owner == owner);
         let counters = known.unwrap_or_else(|| {
             let counters =
@@ -89,13 +89,15 @@ impl Session {
             prepared.counters.replace(Arc::downgrade(&counters));
             counters
         });
+
+        // The number of rows is at the end of the tag.
         let digits = tag.bytes().rev().take_while(u8::is_ascii_digit).count();
-        let (rows, took) = (
-            tag[tag.len() - digits..].parse().unwrap_or(0),
-            now.mono.since(self.observed.began.mono),
-        );
-        let (has_ended, slow) =
-            (self.transactions.block == Block::Idle, self.settings.hot().slow_from);
+        let rows = tag[tag.len() - digits..].parse().unwrap_or(0);
+        let took = now.mono.since(self.observed.began.mono);
+        let has_ended = self.transactions.block == Block::Idle;
+        let slow = self.settings.hot().slow_from;
+
+        // Update the statistics of the database. The first letter of the tag selects SELECT, INSERT, UPDATE or DELETE.
         let mut database = self.observed.database.lock();
         if let Some(at) = b"SIUD".iter().position(|verb| tag.as_bytes().first() == Some(verb)) {
             database.rows[at] += rows;
@@ -103,6 +105,8 @@ impl Session {
         *(if tag == "ROLLBACK" { &mut database.rollbacks } else { &mut database.commits }) +=
             u64::from(has_ended);
         drop(database);
+
+        // Report a slow or traced statement, and the end of a prepared, retried or slow transaction.
         let event = match tag {
             _ if !has_ended => None,
             "PREPARE TRANSACTION" => Some("prepared"),
@@ -115,6 +119,8 @@ impl Session {
             self.report(counters.query.clone(), Ok(rows), event);
         }
         telemetry.ended.borrow_mut().push((Some(counters), took, rows));
+
+        // Prepare for the next statement. The count of retries ends with the transaction.
         self.observed.retries *= u8::from(!has_ended);
         (self.observed.began, self.observed.is_in_block) = (now, !has_ended);
     }
@@ -130,13 +136,14 @@ impl Session {
         } else {
             fingerprint(&self.activity.shown_query())
         };
-        let (block, is_conflict) = (self.transactions.block, error.state.0.starts_with(b"40"));
+        let block = self.transactions.block;
+        let is_conflict = error.state.0.starts_with(b"40");
         let aborts = block != Block::Failed
             && self.transactions.savepoints.is_empty()
             && (self.observed.is_in_block || is_conflict);
         self.report(query, Err(error.state), aborts.then_some("aborted"));
-        let (mut database, has_ended) =
-            (self.observed.database.lock(), !matches!(block, Block::Explicit | Block::Failed));
+        let mut database = self.observed.database.lock();
+        let has_ended = !matches!(block, Block::Explicit | Block::Failed);
         database.deadlocks += u64::from(error.state == sqlstate::DEADLOCK_DETECTED);
         database.rollbacks += u64::from(has_ended);
         (self.observed.retries, self.observed.is_in_block) = (0, !has_ended);
@@ -144,8 +151,8 @@ impl Session {
 
     #[cold]
     fn report(&self, query: String, outcome: Result<u64, SqlState>, event: Option<&'static str>) {
-        let (now, Observation { steps, began, parent, retries, .. }) =
-            (self.services.clock.now().mono, &self.observed);
+        let now = self.services.clock.now().mono;
+        let Observation { steps, began, parent, retries, .. } = &self.observed;
         self.services.config.node_services.observe(StatementRecord {
             query,
             user: self.role().name.clone(),

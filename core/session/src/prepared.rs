@@ -62,7 +62,8 @@ impl Prepared {
             Runner::Plan => Work::Planned(RefCell::new(None)),
             Runner::Block | Runner::Session | Runner::Utility | Runner::Schema => Work::Utility,
         };
-        let (parameters, fields) = (Vec::new(), None);
+        let parameters = Vec::new();
+        let fields = None;
         Self {
             text,
             statement: Some(statement),

@@ -64,27 +64,34 @@ impl Session {
         context: &ExecContext,
         has_ended: &mut bool,
     ) -> Result<T, SqlError> {
-        let (control, inbox) = (Rc::new(TransactionControl::default()), Rc::clone(&self.inbox));
+        let control = Rc::new(TransactionControl::default());
+        let inbox = Rc::clone(&self.inbox);
         context.nesting.control.set(Some(Rc::clone(&control)));
-        let (mut open, mut result) = (Rc::clone(&context.open), None);
+        let mut open = Rc::clone(&context.open);
+        let mut result = None;
         let first_modes = self.default_modes();
         loop {
+            // Run the routine until it finishes or has a request.
             let next = poll_fn(|task| match work.as_mut().poll(task) {
                 Poll::Ready(done) => {
                     result = Some(done);
                     Poll::Ready(Ok(None))
                 }
-                Poll::Pending => {
-                    control.request.take().map_or(Poll::Pending, |own| Poll::Ready(Ok(Some(own))))
-                }
+                Poll::Pending => control
+                    .request
+                    .take()
+                    .map_or(Poll::Pending, |request| Poll::Ready(Ok(Some(request)))),
             });
             let request = Self::guarded(&inbox, self.statement_expiry(), next).await?;
-            self.conclude(request.as_ref().map_or(context, |(own, _)| &**own))?;
+            self.conclude(
+                request.as_ref().map_or(context, |(request_context, _)| &**request_context),
+            )?;
             if let Some(result) = result.take() {
                 context.nesting.control.take();
                 return result;
             }
-            match request.map(|(_, own)| own) {
+            // Perform the request. COMMIT and ROLLBACK begin a new transaction at once.
+            match request.map(|(_, transaction_request)| transaction_request) {
                 Some(TransactionRequest::End { commits, chain }) => {
                     let modes = self.transactions.modes().unwrap_or(first_modes);
                     if commits {
@@ -113,6 +120,7 @@ impl Session {
                 }
                 Some(TransactionRequest::Continue) | None => {}
             }
+            // The routine continues with a context of the transaction that is open now.
             self.flow_guarded().await?;
             control.reply.set(Some(self.context(&open, &Rc::from([]))));
         }

@@ -146,9 +146,12 @@ impl Session {
         mut state: BlockState,
         conflict: SqlError,
     ) -> Result<(), SqlError> {
+        // The client already has the results, so discard the replies of the replay.
         let statements = std::mem::take(&mut self.transactions.journal.statements);
         let replies = std::mem::replace(&mut self.replies, Replies::discarding());
         self.transactions.journal.is_replaying = true;
+
+        // Run the statements in a new transaction, and start again after each further conflict.
         let result = loop {
             self.transactions.abort(&self.services, state.block).await;
             self.transactions.enter(state.block, state.modes);
@@ -179,6 +182,8 @@ impl Session {
                 (Ok(false), _) => break Err(conflict),
             }
         };
+
+        // Restore the replies and the journal. A failed replay leaves no transaction open.
         self.replies = replies;
         let journal = &mut self.transactions.journal;
         (journal.statements, journal.is_replaying) = (statements, false);

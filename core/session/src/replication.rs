@@ -93,7 +93,8 @@ impl Session {
             return self.simple_query(text).await;
         };
         self.begin_running(text);
-        let (inbox, mut result) = (Rc::clone(&self.inbox), Ok(()));
+        let inbox = Rc::clone(&self.inbox);
+        let mut result = Ok(());
         let done =
             Self::guarded(&inbox, None, pin!(async { self.run_command(command?).await })).await;
         match done {
@@ -150,12 +151,13 @@ impl Session {
                 "DROP_REPLICATION_SLOT"
             }
             ReplicationCommand::Start(slot, start, options) => {
+                // Open the stream, and return its sender. The command is complete only when the stream ends.
                 self.check_no_block("START_REPLICATION")?;
                 let mut stream =
                     ChangeStream::open(&context, &slot, Timestamp(start), &options).await?;
                 stream.fetch(self.database.oid, Timestamp::MAX).await?;
-                let (now, [confirmed, stored]) =
-                    (self.services.clock.now().mono, [Timestamp::ZERO; 2]);
+                let now = self.services.clock.now().mono;
+                let [confirmed, stored] = [Timestamp::ZERO; 2];
                 return Ok(Some(Sender {
                     stream,
                     context,
@@ -189,6 +191,7 @@ impl Session {
         is_temporary: bool,
         options: &ReplicationOptions,
     ) -> Result<(), SqlError> {
+        // The options choose whether the snapshot of the slot is exported, used by this transaction, or dropped.
         let mut action = "export";
         for (name, value) in options {
             match (name.as_str(), value.as_deref()) {
@@ -203,6 +206,8 @@ impl Session {
                 }
             }
         }
+
+        // An export needs a session outside a block. A block can use the snapshot only before its first query.
         let isolation =
             self.transactions.modes().unwrap_or_else(|| self.default_modes()).isolation();
         let is_first =
@@ -214,16 +219,21 @@ impl Session {
                 "SNAPSHOT 'use' must be the first command of a REPEATABLE READ transaction";
             return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
         }
+
+        // Create the slot.
         let context = self
             .transactions
             .open
             .as_ref()
-            .filter(|own| own.has_begun())
-            .map_or(context, |own| self.context(own, &Rc::from([])));
+            .filter(|open| open.has_begun())
+            .map_or(context, |open| self.context(open, &Rc::from([])));
         context.open.catalog().await?;
         let snapshot = creation::create(&context, names, is_temporary).await?;
+
+        // The id of the snapshot is its timestamp.
         let at = snapshot.read_timestamp();
-        let (id, mut exported) = (format!("{:016X}", at.0), Datum::Null);
+        let id = format!("{:016X}", at.0);
+        let mut exported = Datum::Null;
         if action == "use" {
             self.set_snapshot(&EarlierState::Exported(id)).await?;
         } else if action == "export" {
@@ -255,8 +265,8 @@ impl Session {
     /// Runs a stream until its consumer ends it. The inner error fails only the command.
     async fn stream(&mut self, mut sender: Sender) -> Result<Result<(), SqlError>, End> {
         self.replies.push(ClientReply::CopyBothResponse);
-        let (inbox, timeout) =
-            (Rc::clone(&self.inbox), self.settings_view().duration("wal_sender_timeout"));
+        let inbox = Rc::clone(&self.inbox);
+        let timeout = self.settings_view().duration("wal_sender_timeout");
         let ended = loop {
             let sent = Self::guarded(&inbox, None, pin!(self.send_due(&mut sender, timeout))).await;
             match self.read_feedback(&mut sender) {
@@ -312,8 +322,11 @@ impl Session {
     /// Sends one burst of messages, or waits until there may be work.
     async fn send_due(&mut self, sender: &mut Sender, timeout: Duration) -> Result<(), SqlError> {
         let clock = self.services.clock.clone();
-        let (now, time) = (clock.now().mono, moment_micros(clock.now().wall).to_be_bytes());
+        let now = clock.now().mono;
+        let time = moment_micros(clock.now().wall).to_be_bytes();
         clock.resume_foreground();
+
+        // When a report is due, send a keepalive and store the position. After half of the timeout, request a reply.
         if sender.report_at <= now {
             let asks = !timeout.is_zero() && sender.heard + timeout / 2 <= now;
             if !self.replies.is_blocked() {
@@ -327,6 +340,8 @@ impl Session {
             sender.context = self.detached_context().await?;
             sender.report_at = clock.now().mono + knob::slot_report_every();
         }
+
+        // Fetch more changes. If there are none, poll again later, and less often when the stream is idle.
         if sender.stream.needs_fetch()
             && sender.fetch_at <= now
             && !sender.stream.fetch(self.database.oid, Timestamp::MAX).await?
@@ -335,15 +350,17 @@ impl Session {
                 && 100 * knob::change_poll_every() < now.since(sender.active);
             sender.fetch_at = now + knob::change_poll_every() * if is_idle { 10 } else { 1 };
         }
+
+        // Send changes as XLogData messages until the burst is full, the client blocks, or a report is due.
         let mut messages = Vec::new();
         while !(sender.stream.needs_fetch() || self.replies.is_burst() || self.replies.is_blocked())
             && clock.now().mono <= sender.report_at
         {
             sender.active = now;
             sender.stream.step(&sender.context, &mut messages).await?;
-            let framed = messages.drain(..).map(|own| {
-                let position = own.position.0.to_be_bytes();
-                Bytes::from([&b"w"[..], &position, &position, &time, &own.bytes].concat())
+            let framed = messages.drain(..).map(|message| {
+                let position = message.position.0.to_be_bytes();
+                Bytes::from([&b"w"[..], &position, &position, &time, &message.bytes].concat())
             });
             if 0 < framed.len() {
                 self.replies.copy_data(framed.collect());

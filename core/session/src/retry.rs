@@ -42,10 +42,12 @@ impl Session {
         }
         let mut failures = Failures::default();
         loop {
-            let (mark, notifications) = (self.replies.mark(), self.mark_notifications());
-            let (writes, effects) = (self.write_count(), self.effects());
-            let (undoable, savepoint) =
-                (self.undoable(request), self.transactions.savepoints.len());
+            let mark = self.replies.mark();
+            let notifications = self.mark_notifications();
+            let writes = self.write_count();
+            let effects = self.effects();
+            let undoable = self.undoable(request);
+            let savepoint = self.transactions.savepoints.len();
             if let Some(open) = &undoable {
                 open.txn.set_savepoint();
             }
@@ -77,7 +79,8 @@ impl Session {
             };
             failures.all += 1;
             let statement = request.prepared.statement.as_ref();
-            let repeats = statement.map_or(Repeats::Never, |own| own.properties().repeats);
+            let repeats =
+                statement.map_or(Repeats::Never, |statement| statement.properties().repeats);
             is_undone |= repeats == Repeats::Statement && writes == self.write_count();
             let has_effects =
                 self.objects.has_ended_transaction.take() || self.effects() != effects;

@@ -64,22 +64,30 @@ impl Session {
             return Ok(Completion::Empty);
         };
         self.check_runnable(&statement)?;
+
+        // Statements that control the block or the session need no open transaction.
         if matches!(statement.properties().runner, Runner::Block | Runner::Session) {
             return self.run_control(&statement, request.formats.as_ref()).await;
         }
         self.settle_portals(&statement).await?;
+
+        // A timestamp from another node needs a round trip, so request the first row together with it.
         if self.services.source.is_oracle_remote() {
             let open =
                 self.transactions.open(&self.services, self.default_modes(), request.autocommit);
             Box::pin(self.read_ahead(request, &open)).await?;
         }
         let open = self.open_transaction(request.autocommit).await?;
+
+        // Only a statement outside a block can end its transaction from within a routine.
         if statement.may_end_transaction()
             && request.autocommit
             && self.transactions.block == Block::Idle
         {
             return Box::pin(self.run_procedure(request, &statement, &open)).await;
         }
+
+        // Run the plan, or the utility statement.
         let completion = match &request.prepared.work {
             Work::Planned(_) => {
                 let planned =
@@ -121,7 +129,8 @@ impl Session {
         autocommit: bool,
     ) -> Result<Rc<OpenTransaction>, SqlError> {
         let default = self.default_modes();
-        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let inbox = Rc::clone(&self.inbox);
+        let expiry = self.statement_expiry();
         let services = Rc::clone(&self.services);
         let work = pin!(self.transactions.for_statement(&services, default, autocommit));
         Self::guarded(&inbox, expiry, work).await
@@ -162,7 +171,8 @@ impl Session {
         let txn = self.transactions.open.as_ref().map(|open| &open.txn);
         let began = txn.filter(|txn| txn.has_writes()).map(|_| services.clock.now().mono);
         if let Some(txn) = txn.filter(|txn| began.is_some() && txn.is_unlocked()) {
-            let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+            let inbox = Rc::clone(&self.inbox);
+            let expiry = self.statement_expiry();
             txn.interrupt_commit_by(Self::interruption(inbox, expiry));
         }
         let result = match self.pending_notifications() {
@@ -239,7 +249,8 @@ impl Session {
         planned: &Rc<Planned>,
         context: &Rc<ExecContext>,
     ) -> Result<Cursor, SqlError> {
-        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let inbox = Rc::clone(&self.inbox);
+        let expiry = self.statement_expiry();
         let started = Self::guarded(&inbox, expiry, pin!(Cursor::start(planned, context))).await;
         self.send_notices(context);
         started
@@ -277,7 +288,8 @@ impl Session {
         }
         let inbox = Rc::clone(&self.inbox);
         let expiry = self.statement_expiry();
-        let (replies, services) = (&mut self.replies, &self.services);
+        let replies = &mut self.replies;
+        let services = &self.services;
         let work = async {
             replies.flow().await;
             services.pause_if_spent().await;

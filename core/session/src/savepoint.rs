@@ -40,7 +40,8 @@ impl Session {
         let services = Rc::clone(&self.services);
         let default = self.default_modes();
         self.transactions.open(&services, default, false).set_savepoint();
-        let (settings, modes) = (self.settings.mark(), self.transactions.modes());
+        let settings = self.settings.mark();
+        let modes = self.transactions.modes();
         let name = name.text.clone();
         self.transactions.savepoints.push(Savepoint {
             name,
@@ -92,7 +93,8 @@ impl Session {
         self.portals.retain(|_, portal| portal.depth <= at);
         let Some(savepoint) = self.transactions.savepoints.get(at) else { return Ok(()) };
         self.settings.restore(&savepoint.settings);
-        let (modes, block) = (savepoint.modes, self.transactions.block);
+        let modes = savepoint.modes;
+        let block = self.transactions.block;
         let advisory_calls = savepoint.advisory_calls;
         self.transactions.enter(block, modes);
         if let Some(open) = self.transactions.open.clone() {

@@ -112,6 +112,8 @@ impl Session {
         sink: Rc<dyn ReplySink>,
     ) -> Self {
         let inbox = Rc::clone(&handle.0);
+
+        // The user and the database are placeholders until the login.
         let no_user = Principal::plain(0, "");
         let stopping = handle.clone();
         let source = Rc::clone(&instance.services.source);
@@ -153,8 +155,11 @@ impl Session {
 
     /// Runs the session until it ends.
     pub(crate) async fn run(mut self, entrance: Box<Entrance>) {
-        let (services, sink) = (Rc::clone(&self.services), self.replies.sink());
+        let services = Rc::clone(&self.services);
+        let sink = self.replies.sink();
         services.clock.set_class(TaskClass::Running);
+
+        // Serve the client. A panic ends only this session.
         let steps =
             services.config.server.traced_per_million.map(|_| Rc::clone(&self.observed.steps));
         let served = {
@@ -165,6 +170,8 @@ impl Session {
             })
             .await
         };
+
+        // After a panic, drop the plan cache, whose state is uncertain, and end with a fatal error.
         let end = served.unwrap_or_else(|| {
             self.instance.plans.take();
             self.replies.recover(sink);
@@ -174,6 +181,8 @@ impl Session {
             self.audit_error(&error);
             self.replies.push(ClientReply::Fatal(error));
         }
+
+        // Release the portals, the transaction, the temporary tables and the locks of the session.
         self.portals.clear();
         self.objects.slots.take();
         self.transactions.abort(&services, Block::Idle).await;
@@ -228,7 +237,7 @@ impl Session {
             return Err(End::Fatal(too_slow()));
         }
         if let (false, Some(request)) = (self.inbox.is_disconnected(), self.inbox.try_next()) {
-            if !self.just_parsed.as_mut().is_some_and(|own| own.delays_replies(&request)) {
+            if !self.just_parsed.as_mut().is_some_and(|parsed| parsed.delays_replies(&request)) {
                 self.replies.flow().await;
             }
             return Ok(request);
@@ -278,6 +287,7 @@ impl Session {
     }
 
     async fn handle(&mut self, mut request: ClientRequest) -> Flow {
+        // After an error, the extended protocol skips all messages until Sync.
         if self.skip_to_sync && !matches!(request, ClientRequest::Sync | ClientRequest::Terminate) {
             return Ok(());
         }
@@ -318,6 +328,7 @@ impl Session {
                 self.in_batch(result).await
             }
             ClientRequest::Execute { portal, rows_max } => {
+                // The next message determines whether the statement is a transaction of its own.
                 if self.transactions.block == Block::Idle
                     && self.inbox.look(|queue| queue.is_empty())
                 {
@@ -425,7 +436,8 @@ impl Session {
 
     /// Returns the timeout of the running statement, if there is one.
     pub(crate) fn statement_expiry(&self) -> Option<Expiry> {
-        let (statement, transaction) = (self.statement_deadline, self.transaction_deadline());
+        let statement = self.statement_deadline;
+        let transaction = self.transaction_deadline();
         let is_of_transaction = transaction.is_some_and(|end| statement.is_none_or(|at| end <= at));
         let at = if is_of_transaction { transaction? } else { statement? };
         let clock = self.services.clock.clone();
@@ -468,7 +480,9 @@ impl Session {
                 session_user: roles.session.name.clone(),
                 database: self.database.name.clone(),
                 backend_pid: i32::try_from(self.process).unwrap_or(0),
-                seeded: former.map(|own| Rc::clone(&own.seeded)).unwrap_or_default(),
+                seeded: former
+                    .map(|former_info| Rc::clone(&former_info.seeded))
+                    .unwrap_or_default(),
             })
         });
         Rc::clone(info)

@@ -35,11 +35,14 @@ impl Session {
     #[inline]
     pub(crate) fn begin_text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
         if self.settings.hot().has_escapes
-            && let Some(own) = self.settings_view().conforming(sql)
+            && let Some(converted) = self.settings_view().conforming(sql)
         {
-            self.begin_running(&own.text);
-            own.warnings.into_iter().for_each(|it| self.tell(NoticeSeverity::Warning, it));
-            return own.refusal.map_or(Ok(Some(own.text)), Err);
+            self.begin_running(&converted.text);
+            converted
+                .warnings
+                .into_iter()
+                .for_each(|warning| self.tell(NoticeSeverity::Warning, warning));
+            return converted.refusal.map_or(Ok(Some(converted.text)), Err);
         }
         self.begin_running(sql);
         Ok(None)
@@ -48,11 +51,14 @@ impl Session {
     /// Sends an error to the client. The transaction is rolled back, as far as its newest savepoint if it has one. An
     /// explicit transaction block becomes a failed one.
     pub(crate) async fn fail(&mut self, error: SqlError) -> Flow {
+        // A transaction timeout or a termination ends the session.
         if error.state == sqlstate::TRANSACTION_TIMEOUT {
             return Err(End::Fatal(error));
         } else if error.state == sqlstate::QUERY_CANCELED && self.inbox.is_terminated() {
             return Err(self.end_of(Signal::Stopped));
         }
+
+        // Record the failure for the audit log and the statistics.
         let services = Rc::clone(&self.services);
         self.drop_closed_cursors();
         self.audit_error(&error);
@@ -60,12 +66,16 @@ impl Session {
         self.transactions.journal.end();
         let mut error = shown(error);
         self.observe_failure(&error);
+
+        // Describe a deadlock by the processes that take part in it.
         if error.state == sqlstate::DEADLOCK_DETECTED
             && let Some(cycle) = &error.detail
             && let Some(processes) = Box::pin(describe_deadlock(&services, cycle)).await
         {
             error.detail = Some(processes);
         }
+
+        // Roll back to the newest savepoint, or else abort the whole transaction.
         if self.fail_to_savepoint().await {
             self.replies.push(ClientReply::Error(error));
             return Ok(());

@@ -29,6 +29,8 @@ impl Session {
             EarlierState::Exported(_) => ("SET TRANSACTION SNAPSHOT", true),
             EarlierState::Time(_) => ("AS OF SYSTEM TIME", false),
         };
+
+        // The statement must be the first one of an explicit block.
         if self.transactions.block != Block::Explicit {
             let message = format!("{what} can only be used in transaction blocks");
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -37,6 +39,8 @@ impl Session {
             let message = format!("{what} must be called before any query");
             return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
         }
+
+        // The block needs one snapshot for all statements. AS OF SYSTEM TIME raises the isolation level for that.
         let mut modes = self.transactions.modes().unwrap_or_else(|| self.default_modes());
         if modes.isolation() == Isolation::ReadCommitted {
             if is_exported {
@@ -45,11 +49,15 @@ impl Session {
             }
             modes.level = IsolationLevel::RepeatableRead;
         }
+
+        // Open a read-only transaction.
         let point = self.point(source)?;
         (modes.read_only, modes.allows_stale) = (true, false);
         self.transactions.enter(Block::Explicit, Some(modes));
         let open = self.open_transaction(false).await?;
         open.reads_past.set(true);
+
+        // Convert the point in time to a timestamp, and read the rows and the catalog as of it.
         let txns = &self.services.source;
         let choose = async |now: Timestamp| {
             let mapped = match point {

@@ -75,6 +75,8 @@ impl Session {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
         self.is_job = matches!(entrance, Entrance::Call(caller) if caller.is_job);
         self.observed.is_hidden = matches!(entrance, Entrance::Call(caller) if caller.is_node);
+
+        // Authenticate a connection. The caller of the API is already authenticated.
         let (principal, address) = match entrance {
             Entrance::Connection(origin) => {
                 self.activity.server.replace(origin.server.clone());
@@ -89,6 +91,8 @@ impl Session {
         self.activity.client.replace(address.clone());
         self.services.adopt_overrides(catalog);
         self.become_user(principal);
+
+        // Choose the database, which by default has the name of the user, and check that the role may connect.
         let database = if database.is_empty() { user } else { database };
         let Some(found) = catalog.database(&database) else {
             let message = format!("database \"{database}\" does not exist");
@@ -99,6 +103,8 @@ impl Session {
         if is_client && !self.is_job {
             self.check_admission(catalog).map_err(End::Fatal)?;
         }
+
+        // Set the initial values of the settings: those of the database, the system, and the stored defaults.
         if self.is_of_call {
             self.settings.ignore_encoding();
         }
@@ -108,12 +114,12 @@ impl Session {
         self.settings.use_isolation(catalog, is_client);
         // Stored defaults were authorized when they were set.
         let mut skipped = self.settings.use_system(catalog);
-        for own in catalog.settings.values().filter(|own| {
+        for setting in catalog.settings.values().filter(|setting| {
             is_client
-                && [0, found.oid].contains(&own.database)
-                && [0, self.user.oid].contains(&own.role)
+                && [0, found.oid].contains(&setting.database)
+                && [0, self.user.oid].contains(&setting.role)
         }) {
-            skipped.extend(self.settings.start_up(&own.name, &own.value).err());
+            skipped.extend(self.settings.start_up(&setting.name, &setting.value).err());
         }
         for error in skipped {
             self.tell(
@@ -129,6 +135,8 @@ impl Session {
                 self.settings.log_in(Rc::clone(&self.user))
             }
         }
+
+        // Apply the start-up parameters of the client last.
         self.settings.freeze_initial();
         self.apply_parameters(&parameters, catalog).map_err(End::Fatal)
     }
@@ -202,7 +210,8 @@ impl Session {
             if !self.is_job {
                 self.check_limits(list).map_err(End::Fatal)?;
             }
-            let (role, database) = (self.user.oid, &self.database.name);
+            let role = self.user.oid;
+            let database = &self.database.name;
             self.instance
                 .register(list, &self.handle, role, database, activity)
                 .map_err(End::Fatal)?
@@ -235,7 +244,9 @@ impl Session {
     /// Checks the limits of connections. Three of them are reserved for superusers.
     fn check_limits(&self, list: &SessionList) -> Result<(), SqlError> {
         const RESERVED: usize = 3;
-        let (user, name, clients) = (&self.user, &self.database.name, &list.by_process);
+        let user = &self.user;
+        let name = &self.database.name;
+        let clients = &list.by_process;
         let most = self.services.server.borrow().sessions_max;
         let is_reached = |limit: u32| {
             limit as usize <= clients.values().filter(|client| client.role == user.oid).count()

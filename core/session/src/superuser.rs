@@ -57,6 +57,8 @@ impl Instance {
         let catalog = self.services.catalog.of(txn).await?;
         let wait = LockWait::Timeout(knob::request_timeout());
         txn.changes_catalog();
+
+        // Replace the role with a fresh superuser. Only its memberships remain.
         let mut role = Principal::superuser(Some(verifier.clone()));
         if let Some(old) = rows::lock::<Principal>(txn, role.key(), wait).await? {
             role.options.member_of.clone_from(&old.value.options.member_of);
@@ -65,6 +67,7 @@ impl Instance {
         let mut changes =
             vec![format!("{SUPERUSER} has a new password, LOGIN, and no limit or expiry")];
 
+        // Remove the defaults of the superuser, and a limit of connections that is already reached.
         let is_full = self.services.server.borrow().sessions_max <= self.session_count();
         for default in catalog.settings.values() {
             if default.role == SUPERUSER_OID
@@ -91,6 +94,8 @@ impl Instance {
                 changes.push(format!("set {name} to {value} for {SUPERUSER}"));
             }
         }
+
+        // Make sure that one database accepts connections, preferably `postgres`.
         if let Some(database) = catalog
             .databases()
             .min_by_key(|database| (database.name != "postgres", database.is_closed))

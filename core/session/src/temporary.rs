@@ -31,7 +31,8 @@ impl Session {
     /// Removes all temporary objects, in a transaction of its own.
     pub(crate) async fn drop_temporary(&mut self) -> Result<(), SqlError> {
         // The client may have disconnected, which ends all work for a statement.
-        let (services, default) = (Rc::clone(&self.services), self.default_modes());
+        let services = Rc::clone(&self.services);
+        let default = self.default_modes();
         let modes = Modes { read_only: false, ..default };
         let open = self.transactions.for_statement(&services, modes, false).await?;
         let context = self.context(&open, &Rc::from([]));

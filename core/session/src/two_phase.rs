@@ -76,7 +76,7 @@ impl Session {
         // This read is not checked at the commit. Otherwise all transactions that are prepared at once would conflict.
         let _view = open.txn.view_newest().await?;
         let all = rows::load_all::<PreparedTransaction>(&open.txn).await?;
-        if all.iter().any(|own| own.gid == gid) {
+        if all.iter().any(|prepared| prepared.gid == gid) {
             return Err(in_use(gid));
         }
         if most <= all.len() {
@@ -89,7 +89,8 @@ impl Session {
 
     /// Returns what a transaction has done that cannot outlive its session.
     async fn obstacle(&self, open: &OpenTransaction) -> Result<Option<&'static str>, SqlError> {
-        let (catalog, tables) = (open.catalog().await?, open.txn.used_tables());
+        let catalog = open.catalog().await?;
+        let tables = open.txn.used_tables();
         let is_temporary = |id| {
             catalog.table_of_rows(id).is_some_and(|table| table.schema == self.temporary.schema())
         };

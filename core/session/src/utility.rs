@@ -37,6 +37,7 @@ impl Session {
         statement: &Statement,
         formats: Option<&Formats>,
     ) -> Result<Completion, SqlError> {
+        // These statements run without a snapshot, so load the newest roles if the statement depends on them.
         if self.depends_on_role(statement) {
             Box::pin(self.renew_authority()).await?;
         }
@@ -212,8 +213,8 @@ impl Session {
             DiscardTarget::Temporary => self.discard_temporary().await?,
             DiscardTarget::Sequences => self.sequences = Rc::default(),
             DiscardTarget::Plans => {
-                for own in self.statements.values() {
-                    if let Work::Planned(plan) = &own.work {
+                for prepared in self.statements.values() {
+                    if let Work::Planned(plan) = &prepared.work {
                         plan.take();
                     }
                 }
@@ -230,7 +231,8 @@ impl Session {
             // A rollback restores the objects, so the schema stays in the search path.
             self.settle_portals(&Statement::Discard(DiscardTarget::Temporary)).await?;
             let open = self.open_transaction(false).await?;
-            let (context, schema) = (self.context(&open, &Rc::from([])), self.temporary.schema());
+            let context = self.context(&open, &Rc::from([]));
+            let schema = self.temporary.schema();
             let work =
                 Box::pin(context.audited("DISCARD TEMP", ddl::clear_schema(&context, &schema)));
             return Self::guarded(&self.inbox, self.statement_expiry(), work).await;
@@ -268,6 +270,7 @@ impl Session {
         let formats = request.formats.as_ref();
         let tag = match statement {
             Statement::Explain(wanted) => {
+                // Plan the inner statement, and send the explanation as one row for each line.
                 let began = self.services.clock.now().mono;
                 let (plan, context) =
                     Box::pin(self.inner_plan(&wanted.statement, request, open)).await?;
@@ -474,10 +477,8 @@ impl Session {
         let mut values = Vec::with_capacity(args.len());
         let mut size = InputSize::default();
         for (at, (arg, ty)) in args.iter().zip(&inner.parameters).enumerate() {
-            let (value, rules) = (
-                size.counted(ddl::constant(arg, ty, &context).await?)?,
-                inner.rules.get(at).copied().unwrap_or_default(),
-            );
+            let value = size.counted(ddl::constant(arg, ty, &context).await?)?;
+            let rules = inner.rules.get(at).copied().unwrap_or_default();
             values.push(restrict_value(value, ty, rules, &context).await?);
         }
         self.conclude(&context)?;

@@ -32,9 +32,11 @@ pub async fn create(
     [name, plugin]: [&str; 2],
     is_temporary: bool,
 ) -> Result<Transaction, SqlError> {
-    let (holder, services) = (slots::authorize(context, "create", name)?, &context.services);
+    let holder = slots::authorize(context, "create", name)?;
+    let services = &context.services;
     check(context, name, plugin)?;
-    let (hold, database) = (SlotHold::new(services, name), &context.facts.database);
+    let hold = SlotHold::new(services, name);
+    let database = &context.facts.database;
     let slot = ReplicationSlot {
         database: database.oid,
         confirmed: Timestamp::ZERO,
@@ -43,6 +45,9 @@ pub async fn create(
         holder,
         turn: hold.turn,
     };
+
+    // Store the slot as starting. If the database may have writers that do not record, turn recording on
+    // and wait for the earlier writers of each table.
     if ReplicationSlots::edit(services, |all, now| {
         add(all, name, ReplicationSlot { confirmed: now, ..slot })
     })
@@ -54,7 +59,7 @@ pub async fn create(
         if !catalog.publications(&database.name).is_empty() {
             for table in catalog
                 .tables(database.oid)
-                .filter(|own| !shardforge_sql::context::temporary::is_temporary(&own.schema))
+                .filter(|table| !shardforge_sql::context::temporary::is_temporary(&table.schema))
             {
                 patiently(services, async |txn, wait| {
                     exclude_earlier_writers(services, txn, table.oid, wait).await
@@ -63,12 +68,16 @@ pub async fn create(
             }
         }
     }
+
+    // The slot becomes ready at the timestamp of the snapshot.
     let snapshot = slots::begin(services).await?;
     let ready = (SlotPhase::Ready, snapshot.read_timestamp());
     ReplicationSlots::edit(services, |all, _| {
-        hold.find(all).map(|own| (own.phase, own.confirmed) = ready)
+        hold.find(all).map(|stored_slot| (stored_slot.phase, stored_slot.confirmed) = ready)
     })
     .await?;
+
+    // The session keeps a temporary slot. A permanent one is released for its consumer.
     if is_temporary {
         context.facts.objects.slots.borrow_mut().insert(name.to_owned(), Box::new(hold));
     } else {
@@ -101,7 +110,7 @@ pub(super) async fn create_for_backup(
 /// Fails with 42602 unless a slot can have this name.
 pub fn check_name(name: &str) -> Result<(), SqlError> {
     if (1..64).contains(&name.len())
-        && name.bytes().all(|own| matches!(own, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
     {
         return Ok(());
     }
@@ -129,7 +138,7 @@ fn check(context: &ExecContext, name: &str, plugin: &str) -> Result<(), SqlError
         Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).hint("Use pgoutput."))
     } else if open.txn.has_writes()
         || open.txn.may_lock_objects()
-        || open.txn.table_uses().iter().any(|own| own.1 == TableUse::Write)
+        || open.txn.table_uses().iter().any(|table_use| table_use.1 == TableUse::Write)
     {
         // The slot would wait for this transaction.
         Err(SqlError::new(
@@ -143,7 +152,8 @@ fn check(context: &ExecContext, name: &str, plugin: &str) -> Result<(), SqlError
 
 /// Adds a slot. Returns whether its database may have writers that do not record.
 fn add(all: &mut ReplicationSlots, name: &str, new: ReplicationSlot) -> Result<bool, SqlError> {
-    let (turn, database) = (new.turn, new.database);
+    let turn = new.turn;
+    let database = new.database;
     if all.0.insert(name.to_owned(), new).is_some_and(|old| old.turn != turn) {
         Err(SqlError::new(
             sqlstate::DUPLICATE_OBJECT,
@@ -155,7 +165,7 @@ fn add(all: &mut ReplicationSlots, name: &str, new: ReplicationSlot) -> Result<b
             "all replication slots are in use",
         ))
     } else {
-        Ok(all.valid_in(database).all(|own| own.phase != SlotPhase::Ready))
+        Ok(all.valid_in(database).all(|slot| slot.phase != SlotPhase::Ready))
     }
 }
 
@@ -188,7 +198,7 @@ pub(super) async fn set_recording(
     }
     let locked = rows::lock::<DatabaseDescriptor>(txn, database.key(), wait).await?;
     let locked = locked
-        .filter(|own| own.value.oid == database.oid)
+        .filter(|stored_database| stored_database.value.oid == database.oid)
         .ok_or(TxnError::Serialization("the database was renamed or dropped"))?;
     txn.changes_catalog();
     Ok(rows::replace(

@@ -85,8 +85,8 @@ pub async fn perform(
             vec![Datum::text(name), lsn(snapshot.read_timestamp())]
         }
         SlotCall::Advance => {
-            let (hold, to) =
-                (SlotHold::acquire(context, "advance", name, false).await?, timestamp(&args[1])?);
+            let hold = SlotHold::acquire(context, "advance", name, false).await?;
+            let to = timestamp(&args[1])?;
             let reached = hold.confirm(to).await?;
             hold.release(false).await?;
             if to < reached {
@@ -146,6 +146,7 @@ async fn read(
     confirms: bool,
     context: &ExecContext,
 ) -> Result<Vec<Datum>, SqlError> {
+    // The options are pairs of a name and a value, passed as one array or as separate arguments.
     let words = match &args[3..] {
         [Datum::Array(all)] => &all.items[..],
         all => all,
@@ -161,11 +162,17 @@ async fn read(
         )
     })?;
     let mut stream = ChangeStream::open(context, slot, Timestamp::ZERO, &options).await?;
+
+    // The caller can limit the position and the number of rows.
     let now = slots::begin(&context.services).await?.read_timestamp();
     let up_to = if args[1].is_null() { now } else { timestamp(&args[1])?.min(now) };
     let rows_max =
         args[2].as_i64().filter(|count| 0 < *count).map_or(usize::MAX, |count| count as usize);
-    let (mut messages, mut has_more, before) = (Vec::new(), true, context.memory_bytes());
+    let mut messages = Vec::new();
+    let mut has_more = true;
+    let before = context.memory_bytes();
+
+    // Read whole transactions, even beyond the limit of rows.
     while (messages.len() < rows_max || stream.is_in_transaction())
         && (has_more || !stream.needs_fetch())
     {
@@ -174,12 +181,15 @@ async fn read(
         }
         let first = messages.len();
         stream.step(context, &mut messages).await?;
+        // All messages of one step get the position of its last one.
         let position = messages.last().map(|last| last.position).unwrap_or_default();
-        for own in &mut messages[first..] {
-            own.position = position;
-            context.charge(own.bytes.len() + 256)?;
+        for message in &mut messages[first..] {
+            message.position = position;
+            context.charge(message.bytes.len() + 256)?;
         }
     }
+
+    // Advance the slot, unless the call only peeks.
     if confirms {
         stream.hold.confirm(stream.resolved()).await?;
     }
@@ -188,11 +198,11 @@ async fn read(
     context.release_to(before);
     Ok(messages
         .into_iter()
-        .flat_map(|own| {
+        .flat_map(|message| {
             [
-                lsn(own.position),
-                Datum::Oid(own.transaction),
-                Datum::Bytea(own.bytes.to_vec().into()),
+                lsn(message.position),
+                Datum::Oid(message.transaction),
+                Datum::Bytea(message.bytes.to_vec().into()),
             ]
         })
         .collect())

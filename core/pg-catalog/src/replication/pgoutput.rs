@@ -74,15 +74,18 @@ impl PgOutput {
     /// 22023 or 0A000 for an option; 42704 for a missing publication.
     pub fn new(options: &ReplicationOptions, context: &ExecContext) -> Result<Self, SqlError> {
         let invalid = |message: &str| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
-        let (mut own, mut version, mut streams) = (Self::default(), 0_u32, false);
+        let mut output = Self::default();
+        let mut version = 0_u32;
+        let mut streams = false;
         for (name, value) in options {
-            let (text, flag) = (value.as_deref().unwrap_or_default(), flag(name, value.as_deref()));
+            let text = value.as_deref().unwrap_or_default();
+            let flag = flag(name, value.as_deref());
             match name.as_str() {
                 "proto_version" => {
                     version = text.parse().map_err(|_| invalid("invalid proto_version"))?
                 }
-                "publication_names" => own.publications.extend(parse_names(text)?),
-                "binary" => own.is_binary = flag?,
+                "publication_names" => output.publications.extend(parse_names(text)?),
+                "binary" => output.is_binary = flag?,
                 // It permits parts of running transactions, and does not require them.
                 "streaming" => streams = flag?,
                 "two_phase" if flag.clone()? => return Err(super::creation::two_phase()),
@@ -97,14 +100,16 @@ impl PgOutput {
             Err(SqlError::unsupported(format!("proto_version {version}")).hint("Use 1, 2 or 3."))
         } else if streams && version < 2 {
             Err(invalid("streaming needs proto_version 2 or higher"))
-        } else if own.publications.is_empty() {
+        } else if output.publications.is_empty() {
             Err(invalid("publication_names parameter missing"))
-        } else if let Some(name) =
-            own.publications.iter().find(|name| all.iter().all(|own| own.name != **name))
+        } else if let Some(name) = output
+            .publications
+            .iter()
+            .find(|name| all.iter().all(|publication| publication.name != **name))
         {
             Err(no_publication(name))
         } else {
-            Ok(own)
+            Ok(output)
         }
     }
 
@@ -122,6 +127,8 @@ impl PgOutput {
         context: &ExecContext,
     ) -> Result<Option<Vec<Bytes>>, SqlError> {
         work::charge_bytes(entry.len());
+
+        // A definition that was decoded before is found by its bytes.
         if let Some((oid, selection)) = self.decoded.get(entry) {
             self.tables.insert(*oid, selection.clone());
             return Ok(None);
@@ -135,6 +142,7 @@ impl PgOutput {
                 return Ok(None);
             }
             RecordedEntry::Row { table, is_update, old, new } => {
+                // Send a row change if the table is selected and its filters accept the row.
                 if let Some(table) = self.table(table)?
                     && let Some((tag, rows)) = table.filtered(is_update, [old, new])
                 {
@@ -149,10 +157,12 @@ impl PgOutput {
                 }
             }
             RecordedEntry::Truncate(tables, flags) => {
+                // One message lists the truncated tables whose publications send TRUNCATE.
                 let mut oids = Vec::new();
                 for oid in tables {
-                    if let Some(table) = self.table(oid)?.filter(|own| {
-                        own.oid == oid && own.filters[PublishedAction::Truncate as usize].is_some()
+                    if let Some(table) = self.table(oid)?.filter(|selection| {
+                        selection.oid == oid
+                            && selection.filters[PublishedAction::Truncate as usize].is_some()
                     }) {
                         self.describe(&table, &mut messages);
                         oids.put_u32(oid);
@@ -186,21 +196,25 @@ impl PgOutput {
         table: &RecordedTable,
         context: &ExecContext,
     ) -> Result<Option<Selection>, SqlError> {
+        // Find the consumer's publications of the table, and the relation as which the highest one publishes it.
         let chosen = || {
             table
                 .publications
                 .iter()
                 .enumerate()
-                .filter(|(_, own)| self.publications.contains(&own.name))
+                .filter(|(_, publication)| self.publications.contains(&publication.name))
         };
-        let Some((_, top)) = chosen().max_by_key(|(_, own)| own.level) else { return Ok(None) };
-        let deciding = || chosen().filter(|(_, own)| own.level == top.level);
-        let relation = table
-            .relations
-            .get(&top.level)
-            .filter(|own| own.columns.iter().all(|column| column.ordinal < table.types.len()));
+        let Some((_, top)) = chosen().max_by_key(|(_, publication)| publication.level) else {
+            return Ok(None);
+        };
+        let deciding = || chosen().filter(|(_, publication)| publication.level == top.level);
+        let relation = table.relations.get(&top.level).filter(|relation| {
+            relation.columns.iter().all(|column| column.ordinal < table.types.len())
+        });
         let relation = relation.ok_or_else(|| damaged("a definition is incomplete"))?;
-        if deciding().any(|(_, own)| own.omitted != top.omitted) {
+
+        // The deciding publications must agree on the columns.
+        if deciding().any(|(_, publication)| publication.omitted != top.omitted) {
             let message = format!(
                 "cannot use different column lists for table \"{}\" in different publications",
                 relation.names.join(".")
@@ -208,11 +222,18 @@ impl PgOutput {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
         let columns = Vec::from_iter(
-            relation.columns.iter().map(|own| own.ordinal).filter(|at| !top.omitted.contains(at)),
+            relation
+                .columns
+                .iter()
+                .map(|column| column.ordinal)
+                .filter(|at| !top.omitted.contains(at)),
         );
+
+        // An action is sent if any chosen publication has it. Only the deciding ones filter its rows.
         let filters = std::array::from_fn(|action| {
-            let filters = deciding().filter(|(_, own)| own.actions[action]).map(|(at, _)| at);
-            chosen().any(|(_, own)| own.actions[action]).then(|| filters.collect())
+            let filters =
+                deciding().filter(|(_, publication)| publication.actions[action]).map(|(at, _)| at);
+            chosen().any(|(_, publication)| publication.actions[action]).then(|| filters.collect())
         });
         Ok(Some(Selection {
             oid: relation.oid,
@@ -231,7 +252,8 @@ impl PgOutput {
         row: &RecordedRow,
         context: &ExecContext,
     ) -> Result<(), SqlError> {
-        let (values, style) = (row.values(&table.types)?, context.facts.style);
+        let values = row.values(&table.types)?;
+        let style = context.facts.style;
         let options = RenderOptions { zone: &context.facts.zone, style, names: Some(context) };
         let row_start = out.len();
         out.put_u16(table.columns.len() as u16);
@@ -314,12 +336,13 @@ fn description(
         let mut out = [&[tag][..], &oid.to_be_bytes()].concat();
         names.into_iter().try_for_each(|name| put_name(&mut out, name)).map(|()| out)
     };
-    let (mut all, mut out) =
-        (Vec::new(), named(b'R', relation.oid, relation.names.each_ref().map(String::as_str))?);
+    let mut all = Vec::new();
+    let mut out = named(b'R', relation.oid, relation.names.each_ref().map(String::as_str))?;
     out.put_u8(relation.identity);
     out.put_u16(sent.len() as u16);
-    for column in relation.columns.iter().filter(|own| sent.contains(&own.ordinal)) {
-        let ((oid, modifier), ty) = (column.declared, &types[column.ordinal]);
+    for column in relation.columns.iter().filter(|column| sent.contains(&column.ordinal)) {
+        let (oid, modifier) = column.declared;
+        let ty = &types[column.ordinal];
         if FIRST_NAMED_TYPE <= oid {
             all.push(named(b'Y', oid, [ty.schema(), &ty.restored().typname()])?.into());
         }

@@ -161,19 +161,25 @@ impl RecordedType {
     pub fn of(ty: &DataType) -> Self {
         match ty {
             DataType::Array(element) => Self::Array(Box::new(Self::of(element))),
-            DataType::Enum(own) => Self::Enum(Box::new((**own).clone())),
-            DataType::Range(own) => {
-                Self::Range(Box::new((own.names.clone(), Self::of(&own.bound))), own.is_multirange)
-            }
-            DataType::Row(own) => {
-                let (schema, name) = (own.schema.clone(), own.name.clone());
+            DataType::Enum(enum_type) => Self::Enum(Box::new((**enum_type).clone())),
+            DataType::Range(range_type) => Self::Range(
+                Box::new((range_type.names.clone(), Self::of(&range_type.bound))),
+                range_type.is_multirange,
+            ),
+            DataType::Row(row_type) => {
+                let schema = row_type.schema.clone();
+                let name = row_type.name.clone();
                 let names = EnumType {
-                    array_oid: own.array_oid,
+                    array_oid: row_type.array_oid,
                     schema,
                     name,
-                    ..EnumType::unresolved(own.oid)
+                    ..EnumType::unresolved(row_type.oid)
                 };
-                Self::Row(Box::new(names), own.types().map(Self::of).collect(), own.gaps.clone())
+                Self::Row(
+                    Box::new(names),
+                    row_type.types().map(Self::of).collect(),
+                    row_type.gaps.clone(),
+                )
             }
             other => Self::BuiltIn(other.clone()),
         }
@@ -184,15 +190,18 @@ impl RecordedType {
         match self {
             Self::BuiltIn(ty) => ty.clone(),
             Self::Array(element) => DataType::Array(Box::new(element.restored())),
-            Self::Enum(own) => DataType::Enum(Arc::new((**own).clone())),
-            &Self::Range(ref own, is_multirange) => DataType::Range(Arc::new(DefinedRange {
-                names: own.0.clone(),
-                bound: own.1.restored(),
+            Self::Enum(enum_type) => DataType::Enum(Arc::new((**enum_type).clone())),
+            &Self::Range(ref range, is_multirange) => DataType::Range(Arc::new(DefinedRange {
+                names: range.0.clone(),
+                bound: range.1.restored(),
                 domain: None,
                 is_multirange,
             })),
             Self::Row(names, fields, gaps) => {
-                let fields = fields.iter().map(|own| (String::new(), own.restored())).collect();
+                let fields = fields
+                    .iter()
+                    .map(|field_type| (String::new(), field_type.restored()))
+                    .collect();
                 let row = RowType::of_relation(names.oid, &names.schema, &names.name, fields);
                 DataType::Row(Arc::new(RowType {
                     array_oid: names.array_oid,
@@ -209,7 +218,7 @@ impl RecordedType {
             Self::BuiltIn(_) => "",
             Self::Array(element) => element.schema(),
             Self::Enum(names) | Self::Row(names, ..) => &names.schema,
-            Self::Range(own, is_multirange) => &own.0[usize::from(*is_multirange)].schema,
+            Self::Range(range, is_multirange) => &range.0[usize::from(*is_multirange)].schema,
         }
     }
 }

@@ -63,7 +63,7 @@ pub struct ReplicationSlot {
 impl ReplicationSlot {
     /// Returns the session that uses it, if that is among the given ones.
     pub fn session<'a>(&self, all: &'a [SessionView]) -> Option<&'a SessionView> {
-        all.iter().find(|own| self.holder == Some((own.process, own.connected)))
+        all.iter().find(|session| self.holder == Some((session.process, session.connected)))
     }
 
     pub(super) fn needs_holder(&self) -> bool {
@@ -101,7 +101,9 @@ impl ReplicationSlots {
 
     /// Returns the slots that need the changes of a database.
     pub(super) fn valid_in(&self, database: u32) -> impl Iterator<Item = &ReplicationSlot> {
-        self.0.values().filter(move |own| own.database == database && own.phase != SlotPhase::Lost)
+        self.0
+            .values()
+            .filter(move |slot| slot.database == database && slot.phase != SlotPhase::Lost)
     }
 
     /// Locks the row and changes it. `edit` gets a timestamp that is newer than the lock.
@@ -115,11 +117,13 @@ impl ReplicationSlots {
             LockWait::Timeout(knob::request_timeout()),
         )
         .await?;
-        let mut new = old.as_ref().map(|own| (*own.value).clone()).unwrap_or_default();
-        let kept = |all: &Self| all.valid_in(0).map(|own| own.confirmed.0.to_be_bytes()).min();
+        let mut new =
+            old.as_ref().map(|stored_row| (*stored_row.value).clone()).unwrap_or_default();
+        let kept = |all: &Self| all.valid_in(0).map(|slot| slot.confirmed.0.to_be_bytes()).min();
         let before = kept(&new);
         let result = edit(&mut new, txn.begin_statement().await?)?;
-        if !new.0.is_empty() && old.as_ref().is_none_or(|own| own.value.0.is_empty()) {
+        if !new.0.is_empty() && old.as_ref().is_none_or(|stored_row| stored_row.value.0.is_empty())
+        {
             // This starts the upkeep.
             txn.changes_catalog();
         }
@@ -208,7 +212,12 @@ pub(super) fn authorize(
         AuditRecord { action, object: format!("slot {name:.64}"), ..AuditRecord::default() },
     );
     let process = context.facts.info.backend_pid.cast_unsigned();
-    Ok(context.services.clients.borrow().get(&process).map(|own| (process, own.activity.connected)))
+    Ok(context
+        .services
+        .clients
+        .borrow()
+        .get(&process)
+        .map(|client| (process, client.activity.connected)))
 }
 
 impl SlotHold {
@@ -232,7 +241,8 @@ impl SlotHold {
         name: &str,
         waits: bool,
     ) -> Result<Self, SqlError> {
-        let (me, services) = (authorize(context, action, name)?, &context.services);
+        let me = authorize(context, action, name)?;
+        let services = &context.services;
         let missing = || {
             SqlError::new(
                 sqlstate::UNDEFINED_OBJECT,
@@ -246,10 +256,12 @@ impl SlotHold {
                 .0
                 .remove(name)
                 .ok_or_else(missing)?;
+            // A slot without a database exports the changes of a backup, which needs its own privilege.
             if seen.database == 0 {
                 context.authorize_built_in("shardforge_export_changes")?;
             }
-            process = seen.holder.map_or(0, |own| own.0);
+            process = seen.holder.map_or(0, |holder| holder.0);
+            // Wait while another session that still exists holds the slot.
             if ![None, me].contains(&seen.holder)
                 && seen.session(&services.all_sessions().await).is_some()
             {
@@ -257,14 +269,16 @@ impl SlotHold {
                 continue;
             }
             let mut hold = Self::new(services, name);
+            // The session holds its own temporary slot already.
             if seen.holder == me && seen.is_temporary {
                 (hold.turn, hold.is_owner) = (seen.turn, false);
                 return Ok(hold);
             }
+            // Take the slot unless another session has taken it since it was read.
             let take = |all: &mut ReplicationSlots, _| {
                 let slot =
-                    all.0.get_mut(name).filter(|own| [seen.turn, hold.turn].contains(&own.turn));
-                Ok(slot.map(|own| (own.holder, own.turn) = (me, hold.turn)).is_some())
+                    all.0.get_mut(name).filter(|slot| [seen.turn, hold.turn].contains(&slot.turn));
+                Ok(slot.map(|slot| (slot.holder, slot.turn) = (me, hold.turn)).is_some())
             };
             if ReplicationSlots::edit(services, take).await? {
                 return Ok(hold);
@@ -282,18 +296,18 @@ impl SlotHold {
         all: &'a mut ReplicationSlots,
     ) -> Result<&'a mut ReplicationSlot, SqlError> {
         let name = &self.name;
-        match all.0.get_mut(name).filter(|own| own.turn == self.turn) {
+        match all.0.get_mut(name).filter(|slot| slot.turn == self.turn) {
             None => Err(SqlError::new(
                 sqlstate::OBJECT_IN_USE,
                 format!("replication slot \"{name}\" was taken by another session"),
             )),
-            Some(own) if own.phase == SlotPhase::Lost => Err(SqlError::new(
+            Some(slot) if slot.phase == SlotPhase::Lost => Err(SqlError::new(
                 sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("can no longer get changes from replication slot \"{name}\""),
             )
             .detail("An unconfirmed change became older than replication.max_slot_lag_sec.")
             .hint("Drop the slot, and copy the tables again.")),
-            Some(own) => Ok(own),
+            Some(slot) => Ok(slot),
         }
     }
 
@@ -319,7 +333,7 @@ impl SlotHold {
 
 async fn release(services: &Services, name: &str, turn: u64, drops: bool) -> Result<(), SqlError> {
     let free = |all: &mut ReplicationSlots, _| {
-        if let Some(slot) = all.0.get_mut(name).filter(|own| own.turn == turn) {
+        if let Some(slot) = all.0.get_mut(name).filter(|slot| slot.turn == turn) {
             slot.holder = None;
             if drops || slot.needs_holder() {
                 all.0.remove(name);
@@ -333,7 +347,9 @@ async fn release(services: &Services, name: &str, turn: u64, drops: bool) -> Res
 impl Drop for SlotHold {
     fn drop(&mut self) {
         if self.is_owner {
-            let (services, name, turn) = (Rc::clone(&self.services), self.name.clone(), self.turn);
+            let services = Rc::clone(&self.services);
+            let name = self.name.clone();
+            let turn = self.turn;
             self.services.clock.spawn_detached(async move {
                 // Ignore a failure. The slot is free when its session has ended.
                 let _ = release(&services, &name, turn, false).await;

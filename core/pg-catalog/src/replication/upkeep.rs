@@ -36,19 +36,21 @@ impl SlotUpkeep {
             services.replication_alarms.take();
             return;
         }
-        let version = services.catalog.newest().map(|own| own.version());
-        let Some(mut state) = shared.borrow_mut().take_if(|own| own.idle_at != version) else {
+        let version = services.catalog.newest().map(|catalog| catalog.version());
+        let Some(mut state) = shared.borrow_mut().take_if(|state| state.idle_at != version) else {
             return;
         };
-        let (shared, own) = (Rc::clone(shared), Rc::clone(services));
+        let shared = Rc::clone(shared);
+        let task_services = Rc::clone(services);
         services.clock.spawn_detached(async move {
             // After a failure, the next round continues.
-            let _ = own.contained(pin!(state.round(&own))).await;
+            let _ = task_services.contained(pin!(state.round(&task_services))).await;
             shared.replace(Some(state));
         });
     }
 
     async fn round(&mut self, services: &Services) -> Result<(), SqlError> {
+        // Read the catalog, the slots and the progress of subscriptions from one snapshot.
         let (catalog, all, progress, now) = {
             let txn = slots::begin(services).await?;
             (
@@ -58,14 +60,16 @@ impl SlotUpkeep {
                 txn.read_timestamp(),
             )
         };
-        let recording = || catalog.databases().filter(|own| own.records_changes);
+        let recording = || catalog.databases().filter(|database| database.records_changes);
         for database in recording()
-            .map(|own| own.oid)
-            .chain(all.0.values().map(|own| own.database))
+            .map(|database| database.oid)
+            .chain(all.0.values().map(|slot| slot.database))
             .filter(|oid| *oid != 0)
         {
             self.trimmed.entry(database).or_default();
         }
+
+        // Drop the abandoned slots, and compute the alarms.
         self.drop_orphans(services, &catalog, &all).await?;
         services.replication_alarms.replace(
             [
@@ -74,18 +78,26 @@ impl SlotUpkeep {
             ]
             .concat(),
         );
+
+        // Remove the changes of each database that all its slots have confirmed.
         for (database, trimmed) in &mut self.trimmed {
             // A later slot begins after `now`.
-            let needed = all.valid_in(*database).map(|own| own.confirmed).fold(now, Ord::min);
+            let needed = all.valid_in(*database).map(|slot| slot.confirmed).fold(now, Ord::min);
             while *trimmed < needed {
                 *trimmed = trim(services, *database, [*trimmed, needed]).await?;
             }
         }
-        self.trimmed.retain(|oid, _| recording().any(|own| own.oid == *oid));
+        self.trimmed.retain(|oid, _| recording().any(|database| database.oid == *oid));
+
+        // Without slots, recording and subscriptions, no round is needed until the catalog changes.
         let is_idle = all.0.is_empty()
-            && catalog.databases().all(|own| !own.records_changes && own.subscriptions.is_empty());
+            && catalog
+                .databases()
+                .all(|database| !database.records_changes && database.subscriptions.is_empty());
         self.idle_at = is_idle.then(|| catalog.version());
-        for database in recording().filter(|own| all.valid_in(own.oid).next().is_none()) {
+
+        // Stop recording in the databases without a valid slot. Check this again in the transaction that stops it.
+        for database in recording().filter(|database| all.valid_in(database.oid).next().is_none()) {
             let txn = slots::begin(services).await?;
             set_recording(&txn, database, false, LockWait::No).await?;
             if ReplicationSlots::edit_in(&txn, |all, _| {
@@ -106,13 +118,13 @@ impl SlotUpkeep {
         catalog: &Catalog,
         all: &ReplicationSlots,
     ) -> Result<(), SqlError> {
-        let mut bound = all.0.values().filter(|own| own.needs_holder()).peekable();
+        let mut bound = all.0.values().filter(|slot| slot.needs_holder()).peekable();
         let sessions =
             if bound.peek().is_some() { services.all_sessions().await } else { Vec::new() };
-        let (now, missing) =
-            (services.clock.now().mono, bound.filter(|own| own.session(&sessions).is_none()));
+        let now = services.clock.now().mono;
+        let missing = bound.filter(|slot| slot.session(&sessions).is_none());
         self.orphans = missing
-            .map(|own| (own.turn, self.orphans.get(&own.turn).copied().unwrap_or(now)))
+            .map(|slot| (slot.turn, self.orphans.get(&slot.turn).copied().unwrap_or(now)))
             .collect();
         for (name, slot) in &all.0 {
             let is_orphan = self
@@ -120,7 +132,8 @@ impl SlotUpkeep {
                 .get(&slot.turn)
                 .is_some_and(|since| knob::slot_orphan_time() <= now.since(*since));
             if is_orphan
-                || slot.database != 0 && catalog.databases().all(|own| own.oid != slot.database)
+                || slot.database != 0
+                    && catalog.databases().all(|database| database.oid != slot.database)
             {
                 ReplicationSlots::edit(services, |all, _| {
                     Ok((all.0.get(name) == Some(slot)).then(|| all.0.remove(name)))
@@ -143,6 +156,7 @@ async fn check_lag(
     let [oldest, late] = [lag_max, lag_max / 2].map(|age| history.expired_at(now, age));
     let mut alarms = Vec::new();
     for (name, slot) in &all.0 {
+        // Find the first unconfirmed change, if it is older than half of the allowed lag.
         let first = match slot.phase {
             SlotPhase::Lost => {
                 alarms.push(format!(
@@ -159,17 +173,18 @@ async fn check_lag(
                 .await?
                 .0
                 .first()
-                .map(|own| own.at),
+                .map(|commit| commit.at),
         };
         let Some(first) = first else { continue };
         alarms.push(format!("replication slot {name} has used half of replication.max_slot_lag_sec: start its consumer, or drop it"));
+        // Beyond the whole lag the slot is lost, unless it has confirmed the change meanwhile.
         if first <= oldest {
             let lose = |all: &mut ReplicationSlots, _| {
                 Ok(all
                     .0
                     .get_mut(name)
-                    .filter(|own| own.confirmed < first)
-                    .map(|own| own.phase = SlotPhase::Lost))
+                    .filter(|stored_slot| stored_slot.confirmed < first)
+                    .map(|stored_slot| stored_slot.phase = SlotPhase::Lost))
             };
             ReplicationSlots::edit(services, lose).await?;
         }

@@ -20,28 +20,37 @@ pub(super) async fn compute(
     args: &[Datum],
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
-    let Some(DataType::Row(shape)) = args.last().and_then(|own| own.natural_type().element())
+    let Some(DataType::Row(shape)) =
+        args.last().and_then(|type_argument| type_argument.natural_type().element())
     else {
         return Ok(Datum::Null);
     };
-    let (all, facts, evaluator) =
-        (Vec::from_iter(shape.types().cloned()), PlanFacts::held(context)?, Evaluator::of(context));
+
+    // Bind the transition function, whose arguments are the state and the values of a row.
+    let all = Vec::from_iter(shape.types().cloned());
+    let facts = PlanFacts::held(context)?;
+    let evaluator = Evaluator::of(context);
     let direct = &args[1..args.len() - 1];
     let types = [&all[..1], &all[1 + direct.len()..]].concat();
     let (transition, _) = bind_function(steps.transition, &types, &facts)?;
-    let (is_strict, mut has_state) =
-        (facts.catalog.is_strict(steps.transition), steps.initial.is_some());
+    let is_strict = facts.catalog.is_strict(steps.transition);
+    let mut has_state = steps.initial.is_some();
+
+    // Begin with the initial state, or with the kept state of an earlier frame.
     let mut state = match &steps.initial {
         Some(text) => evaluator.with(|context| {
             cast(&Datum::text(text), &DataType::Unknown, &types[0], false, context)
         })?,
         None => Datum::Null,
     };
-    let (held, mut done) = (args[0].size_bytes(), 0);
-    let is_frame = args.last().is_some_and(|own| !own.listed().is_empty());
+    let held = args[0].size_bytes();
+    let mut done = 0;
+    let is_frame = args.last().is_some_and(|type_argument| !type_argument.listed().is_empty());
     if is_frame && let Some((kept, count)) = KeptState::take(oid, &args[0], context) {
         (state, has_state, done) = (kept.state, kept.has_state, count);
     }
+
+    // Add the remaining rows. A strict function skips rows with nulls, and its first value can become the state.
     for row in &args[0].listed()[done..] {
         context.tick(1).await;
         let Datum::Record(row) = row else { continue };
@@ -65,6 +74,8 @@ pub(super) async fn compute(
     if is_frame {
         KeptState::keep(oid, &args[0], &state, has_state, context);
     }
+
+    // The final function gets the state, the direct arguments, and nulls for extra arguments.
     let Some(finish) = steps.finish else { return Ok(state) };
     let mut values = vec![state];
     values.extend_from_slice(direct);

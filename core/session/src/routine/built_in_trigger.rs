@@ -21,7 +21,8 @@ const TO_TSVECTOR: FunctionId = FunctionId(3745);
 
 /// Returns the new row, or null to skip it.
 pub(super) fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Datum, SqlError> {
-    let (trigger, [suppress, _, by_column]) = (&due.table.triggers[due.trigger], TRIGGER_FUNCTIONS);
+    let trigger = &due.table.triggers[due.trigger];
+    let [suppress, _, by_column] = TRIGGER_FUNCTIONS;
     let new = due.new.clone().filter(|_| trigger.kind.has(TriggerKind::BEFORE));
     let row = match (trigger.function == suppress.0, &due.old, new) {
         (true, Some(old), Some(new)) if are_identical(old, &new) => return Ok(Datum::Null),
@@ -45,7 +46,10 @@ fn with_document(
     is_in_column: bool,
     context: &ExecContext,
 ) -> Result<Row, SqlError> {
-    let (table, invalid) = (&due.table, sqlstate::INVALID_PARAMETER_VALUE);
+    let table = &due.table;
+    let invalid = sqlstate::INVALID_PARAMETER_VALUE;
+
+    // Resolve the arguments of the trigger: the target column and the configuration.
     let [target, configuration, sources @ ..] = &table.triggers[due.trigger].arguments[..] else {
         return Err(SqlError::new(
             invalid,
@@ -79,6 +83,8 @@ fn with_document(
             ));
         }
     };
+
+    // Join the source columns with blanks, and convert the text with `to_tsvector`.
     let mut text = String::new();
     for name in sources {
         text.extend([
@@ -89,8 +95,8 @@ fn with_document(
         ]);
         shardforge_value::types::bounds::check_size(text.len())?;
     }
-    let (args, ty) =
-        (vec![configuration, Expr::constant(Datum::text(&text))], table.columns[target].ty.clone());
+    let args = vec![configuration, Expr::constant(Datum::text(&text))];
+    let ty = table.columns[target].ty.clone();
     row[target] = Evaluator::of(context)
         .with(|context| eval(&Expr::Call { function: TO_TSVECTOR, args, ty }, &row, context))?;
     if row[target].is_null() {

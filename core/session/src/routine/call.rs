@@ -32,7 +32,10 @@ use std::sync::Arc;
 
 /// Returns the parameters in the order of their numbers. In SQL only the inputs have numbers.
 fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParameter> {
-    routine.parameters.iter().filter(|own| routine.options.is_plpgsql || own.mode.is_input())
+    routine
+        .parameters
+        .iter()
+        .filter(|parameter| routine.options.is_plpgsql || parameter.mode.is_input())
 }
 
 /// Parses the code of a routine. `tables` are the variables for the transition tables of a trigger.
@@ -45,7 +48,7 @@ pub(super) async fn parse(
         DataType::Trigger => {
             super::trigger::VARIABLES.map(str::to_owned).into_iter().chain(tables).collect()
         }
-        _ => variables(routine).map(|own| own.name.clone()).collect(),
+        _ => variables(routine).map(|parameter| parameter.name.clone()).collect(),
     };
     let parse = match routine.options.is_plpgsql {
         true => parse_plpgsql,
@@ -114,6 +117,8 @@ pub(super) async fn call(
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
+
+    // The OID may be that of a type, of the condition of a policy, or of a built-in function.
     if catalog.routine(oid).is_none()
         && let Some(known) = catalog.type_by_oid(oid)
     {
@@ -137,6 +142,8 @@ pub(super) async fn call(
     {
         return spread(function, args, context);
     }
+
+    // Authorize the call of a routine, and handle the cases that run no body.
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     if let RoutineForm::Aggregate(steps, _) = &routine.form {
@@ -152,9 +159,13 @@ pub(super) async fn call(
     if routine.options.strict && args.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
+
+    // Find the actual types and the collation of the call. The code is compiled once for each collation.
     let actual = actual_types(routine, &args);
     let collation = match args.last() {
-        Some(Datum::Oid(own)) if routine.signature().count() < args.len() => Some(*own),
+        Some(Datum::Oid(collation_oid)) if routine.signature().count() < args.len() => {
+            Some(*collation_oid)
+        }
         _ => None,
     };
     let (values, returns) = typed_values(routine, args, actual.as_deref());
@@ -162,6 +173,8 @@ pub(super) async fn call(
         parsed(routine, Vec::new(), context).await
     })
     .await?;
+
+    // Create the frame. A procedure can end the transaction only if it changes neither the role nor a setting.
     let mut frame =
         CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog)?;
     frame.collation = collation;
@@ -177,7 +190,7 @@ pub(super) async fn call(
     set_rules(&mut frame, routine, actual.as_deref());
     frame.outputs = variables(routine)
         .enumerate()
-        .filter(|(_, own)| own.mode.is_output())
+        .filter(|(_, parameter)| parameter.mode.is_output())
         .map(|(at, _)| at)
         .collect();
     frame.run(context).await
@@ -199,12 +212,12 @@ fn set_rules(frame: &mut CallFrame, routine: &RoutineDescriptor, actual: Option<
         .parameters
         .iter()
         .enumerate()
-        .filter(|(_, own)| routine.options.is_plpgsql || own.mode.is_input());
+        .filter(|(_, parameter)| routine.options.is_plpgsql || parameter.mode.is_input());
     frame
         .slots
         .iter_mut()
         .zip(all)
-        .for_each(|(slot, (at, own))| slot.rules = rules(at, own.domain));
+        .for_each(|(slot, (at, parameter))| slot.rules = rules(at, parameter.domain));
     let result = rules(routine.parameters.len(), routine.domain);
     frame.restricted =
         (result.domain.is_some() || has_field_rules(&frame.returns)).then_some(result);
@@ -225,11 +238,13 @@ fn typed_values(
     types: Option<&RowType>,
 ) -> (Vec<(Datum, DataType)>, DataType) {
     let actual = |at: usize| Some(types?.fields.get(at)?.1.clone());
-    let (mut args, mut values) = (args.into_iter(), Vec::new());
-    for (at, own) in routine.parameters.iter().enumerate() {
-        if routine.options.is_plpgsql || own.mode.is_input() {
-            let value = own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null);
-            values.push((value, actual(at).unwrap_or_else(|| own.ty.clone())));
+    let mut args = args.into_iter();
+    let mut values = Vec::new();
+    for (at, parameter) in routine.parameters.iter().enumerate() {
+        if routine.options.is_plpgsql || parameter.mode.is_input() {
+            let value =
+                parameter.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null);
+            values.push((value, actual(at).unwrap_or_else(|| parameter.ty.clone())));
         }
     }
     (values, actual(routine.parameters.len()).unwrap_or_else(|| routine.result()))
@@ -285,9 +300,9 @@ pub(super) async fn query_rows(text: &str, context: &ExecContext) -> Result<Datu
         .parsed(text, shardforge_parser::parse)
         .await
         .map_err(|error| in_text(error, text))?;
-    let Ok([query @ Statement::Query(_)]) =
-        <[_; 1]>::try_from(Vec::from_iter(parsed.into_iter().map(|own| own.statement)))
-    else {
+    let Ok([query @ Statement::Query(_)]) = <[_; 1]>::try_from(Vec::from_iter(
+        parsed.into_iter().map(|parsed_statement| parsed_statement.statement),
+    )) else {
         return Err(SqlError::new(
             shardforge_base::error::SqlState::new("42P11"),
             "the text must be one query",
@@ -334,7 +349,11 @@ pub(super) async fn condition(
     caller: &ExecContext,
 ) -> Result<Option<bool>, SqlError> {
     let catalog = caller.catalog()?;
-    let known = catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok());
+    let known = catalog
+        .compiled
+        .borrow()
+        .get(&key)
+        .and_then(|compiled| Rc::clone(compiled).downcast().ok());
     let bound: Rc<Expr> = match known {
         Some(bound) => bound,
         None => {
@@ -347,7 +366,8 @@ pub(super) async fn condition(
             bound
         }
     };
-    let (context, writes) = (caller.child(Rc::from([])), caller.open.txn.write_count());
+    let context = caller.child(Rc::from([]));
+    let writes = caller.open.txn.write_count();
     context.nesting.allows_writes.set(true);
     let value = StackChecked(Box::pin(Evaluator::of(&context).value(&bound, row))).await;
     if writes != caller.open.txn.write_count() {
@@ -409,8 +429,9 @@ pub(super) fn restrict_fields<'a>(
                 }
                 Ok(Record::datum(&record.ty, parts))
             }
-            Datum::Compound(own) if let DataType::Range(ty) = ty => {
-                for bound in ty.bounds(own) {
+            // The bounds of a range are only checked. The value does not change.
+            Datum::Compound(range) if let DataType::Range(ty) = ty => {
+                for bound in ty.bounds(range) {
                     context.tick(1).await;
                     restrict_value(bound, &ty.bound, TypeRules::of_domain(ty.domain), context)
                         .await?;
@@ -452,13 +473,15 @@ async fn restrict(
             cast(&value, &domain.base.without_modifier(), &domain.base, false, context)
         })?,
     };
+
+    // Apply the underlying domain first, or else the rules of the base type.
     let catalog = context.catalog()?;
     let below = domain.rules.domain.and_then(|oid| {
-        catalog.type_by_oid(oid).filter(|own| own.descriptor.definition.oid == oid)
+        catalog.type_by_oid(oid).filter(|base_domain| base_domain.descriptor.definition.oid == oid)
     });
     let value = match below {
-        Some(own) => {
-            StackChecked(Box::pin(restrict(&own.descriptor, named, value, context))).await?
+        Some(base_domain) => {
+            StackChecked(Box::pin(restrict(&base_domain.descriptor, named, value, context))).await?
         }
         None => restrict_value(value, &domain.base, domain.rules, context).await?,
     };
@@ -467,10 +490,13 @@ async fn restrict(
             .unwrap_or_else(|| named.definition.shown())
     };
     let violation = |state, message: String| {
-        let (schema, name) = (named.definition.schema.clone(), named.definition.name.clone());
+        let schema = named.definition.schema.clone();
+        let name = named.definition.name.clone();
         SqlError::new(state, message)
-            .with(|own| (own.schema, own.data_type) = (Some(schema), Some(name)))
+            .with(|fields| (fields.schema, fields.data_type) = (Some(schema), Some(name)))
     };
+
+    // Check NOT NULL, then the CHECK constraints. A check whose result is null passes.
     if domain.not_null && value.is_null() {
         let message = format!("domain {} does not allow null values", shown());
         return Err(violation(sqlstate::NOT_NULL_VIOLATION, message));

@@ -52,21 +52,21 @@ impl CallFrame {
         query: &CodeQuery,
         scroll: Scroll,
     ) -> Result<RoutineCursor, SqlError> {
-        let (objects, own) =
-            (Rc::clone(&self.context.facts.objects), &self.compiled.code.variables[variable]);
+        let objects = Rc::clone(&self.context.facts.objects);
+        let declaration = &self.compiled.code.variables[variable];
         if self.slots[variable].value.is_null() {
-            if own.is_constant {
+            if declaration.is_constant {
                 return Err(SqlError::new(
                     sqlstate::ERROR_IN_ASSIGNMENT,
-                    format!("variable \"{}\" is declared CONSTANT", own.name),
+                    format!("variable \"{}\" is declared CONSTANT", declaration.name),
                 ));
             }
             objects.unnamed_cursors.update(|count| count + 1);
             let name = Datum::text(&format!("<unnamed portal {}>", objects.unnamed_cursors.get()));
             self.assign(&AssignTarget::whole(variable), (name, DataType::Text)).await?;
         }
-        let (name, result) =
-            (self.cursor_name(variable)?, self.query_as(query, usize::MAX, true).await?);
+        let name = self.cursor_name(variable)?;
+        let result = self.query_as(query, usize::MAX, true).await?;
         let text = match query {
             CodeQuery::Static(site) => &*self.compiled.code.sites[*site].source.text,
             CodeQuery::Dynamic(..) => "",
@@ -90,6 +90,8 @@ impl CallFrame {
             ));
         };
         let mut state = self.context.open.routines.borrow_mut();
+
+        // The name must be unused, also among the portals of the session.
         if state.cursors(self.context.facts.compartment).contains_key(&name)
             || objects.portal(&name).is_some()
         {
@@ -104,14 +106,17 @@ impl CallFrame {
                 "too many open cursors",
             ));
         }
-        let (rows, mut memory) = (Vec::from(result.rows), KeptMemory::new(objects));
+
+        // The cursor keeps all rows, so they count as memory of the session.
+        let rows = Vec::from(result.rows);
+        let mut memory = KeptMemory::new(objects);
         memory.add(bytes_of(&rows))?;
         let line = objects.add_cursor(CursorLine {
             name: name.clone(),
             statement: text.into(),
             is_holdable: false,
             is_binary: false,
-            tracking: result.tracking.map(|own| *own).unwrap_or_default(),
+            tracking: result.tracking.map(|tracking| *tracking).unwrap_or_default(),
             is_scrollable: scroll != Scroll::No,
             portal: Default::default(),
             is_closed: Default::default(),
@@ -131,33 +136,34 @@ impl CallFrame {
     pub(super) async fn next_of_loop(
         &mut self,
         fetch: &FetchStep,
-        own: &mut RoutineCursor,
+        cursor: &mut RoutineCursor,
     ) -> Result<bool, SqlError> {
         let places = {
-            let (mut state, name) =
-                (self.context.open.routines.borrow_mut(), &own.result.line.name);
+            let mut state = self.context.open.routines.borrow_mut();
+            let name = &cursor.result.line.name;
             if state
                 .cursors(self.context.facts.compartment)
                 .get(name)
-                .is_some_and(|open| Rc::ptr_eq(&open.result, &own.result))
+                .is_some_and(|open| Rc::ptr_eq(&open.result, &cursor.result))
                 && let Some((moved, places)) =
                     state.advance(self.context.facts.compartment, name, fetch.direction)?
             {
-                *own = moved;
+                *cursor = moved;
                 places
             } else {
-                own.advance(fetch.direction, None)?
+                cursor.advance(fetch.direction, None)?
             }
         };
         let Some(&at) = places.first() else { return Ok(false) };
-        self.assign_row(&fetch.targets, &own.result.ty, Some(own.result.values(at)))
+        self.assign_row(&fetch.targets, &cursor.result.ty, Some(cursor.result.values(at)))
             .await
             .map(|()| true)
     }
 
     pub(super) async fn move_cursor(&mut self, fetch: &FetchStep) -> Result<(), SqlError> {
         use FetchDirection::{Absolute, Forward, Relative};
-        let (name, mut direction) = (self.cursor_name(fetch.cursor)?, fetch.direction);
+        let name = self.cursor_name(fetch.cursor)?;
+        let mut direction = fetch.direction;
         if let Some(site) = fetch.count {
             let (Absolute(count) | Forward(count) | Relative(count)) = &mut direction;
             *count *= self.value_as(site, &DataType::Int4).await?.as_i64().ok_or_else(|| {

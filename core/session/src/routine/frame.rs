@@ -173,6 +173,8 @@ impl CallFrame {
         context.nesting.plan_role = None;
         context.nesting.allows_writes.set(true);
         context.charge(arguments.iter().map(|(value, _)| value.size_bytes()).sum())?;
+
+        // The slots are the arguments, then FOUND, then the other variables.
         let parameters = arguments.len();
         let mut slots: Vec<_> = arguments
             .into_iter()
@@ -184,6 +186,8 @@ impl CallFrame {
             VariableSlot::new((Datum::Null, DataType::Record)),
         );
         let (outputs, set, row_count, caught, step, statement) = Default::default();
+
+        // Link the call to its caller, for the field CONTEXT of errors.
         let title = Rc::clone(&compiled.title);
         let place =
             Rc::new(CallPlace { caller: context.nesting.call.take(), title, step, statement });
@@ -221,15 +225,21 @@ impl CallFrame {
             return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
         }
         let options = &routine.options;
+
+        // Switch to the owner for SECURITY DEFINER, or if the caller withholds its rights.
         if options.security_definer || self.context.withholds_rights(catalog, routine.owner) {
             self.context.derive(|security| security.with_owner(catalog, routine.owner));
         }
+
+        // Only a volatile routine can write, and it reads the newest writes of its transaction.
         self.is_volatile = options.volatility == 'v';
         self.context.nesting.is_read_only |= !self.is_volatile;
         if self.is_volatile {
             self.context.nesting.command.set(CommandNumber::NEWEST);
         }
         self.set = options.returns_set.then(Vec::new);
+
+        // Apply the SET clauses. Their names are kept, so that the values can be restored when the call ends.
         if let Some(path) = &options.search_path {
             self.context.derive(|security| security.with_path(path));
             self.own_settings.push("search_path".to_owned());
@@ -255,14 +265,17 @@ impl CallFrame {
             // Its statements find the rows that the caller has written so far.
             Box::pin(caller.send_writes()).await?;
         }
-        let (compiled, writes) = (Rc::clone(&self.compiled), caller.open.txn.write_count());
+        let compiled = Rc::clone(&self.compiled);
+        let writes = caller.open.txn.write_count();
         let flow = self.steps(&compiled.code.steps).await;
-        let (is_set, place) = (self.set.is_some(), self.place.step.get());
+        let is_set = self.set.is_some();
+        let place = self.place.step.get();
         let result = match (flow.and_then(|flow| self.outcome(flow)), self.restricted) {
             // The checks run with the role and the settings of the routine.
-            (Ok(value), Some(own)) => {
+            (Ok(value), Some(result_rules)) => {
                 self.place.step.set(place);
-                Box::pin(restrict_result(value, &self.returns, own, is_set, &self.context)).await
+                Box::pin(restrict_result(value, &self.returns, result_rules, is_set, &self.context))
+                    .await
             }
             (result, _) => result,
         };
@@ -271,7 +284,7 @@ impl CallFrame {
         }
         if !self.own_settings.is_empty() {
             self.context.end_local_settings(|name| {
-                self.own_settings.iter().any(|own| own.eq_ignore_ascii_case(name))
+                self.own_settings.iter().any(|setting_name| setting_name.eq_ignore_ascii_case(name))
             });
             caller.open.txn.set_lock_wait(caller.facts.wait);
         }
@@ -355,11 +368,11 @@ impl CallFrame {
             let value = restricted(Expr::Const(slot.value, slot.ty.clone()), &slot.ty, slot.rules);
             slot.value = Evaluator::of(&self.context).value(&value, &[]).await?;
         }
-        let own = &self.compiled.code.variables[variable];
-        if own.not_null && slot.value.is_null() {
+        let declaration = &self.compiled.code.variables[variable];
+        if declaration.not_null && slot.value.is_null() {
             let message = format!(
                 "null value cannot be assigned to variable \"{}\" declared NOT NULL",
-                own.name
+                declaration.name
             );
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
         }
@@ -378,13 +391,17 @@ impl CallFrame {
         if !steps.is_empty() && self.is_element(target) {
             return Box::pin(self.assign_element(target, value)).await;
         }
+
+        // Build the new value in a copy of the slot.
         let mut slot = self.slots[target.variable].clone();
         match (&target.field, &slot.ty) {
             (None, _) if slot.is_open && steps.is_empty() => {
+                // A `record` variable takes the type of its new value.
                 slot = VariableSlot { is_open: true, ..VariableSlot::new(value) }
             }
             (None, ty) => slot.value = self.replaced(&slot.value, ty, steps, value).await?,
             (Some(field), ty) => {
+                // Replace one field. A null record first becomes a record of nulls.
                 let found = if let DataType::Row(ty) = ty {
                     ty.fields.iter().position(|(name, _)| name == field).map(|at| (ty, at))
                 } else {
@@ -451,6 +468,8 @@ impl CallFrame {
             .cloned()
             .zip(ty.types().cloned())
             .chain(std::iter::repeat((Datum::Null, DataType::Text)));
+
+        // A single variable of a record or row type takes the whole row.
         if let [target @ AssignTarget { variable, field: None, subscripts }] = targets
             && subscripts.is_empty()
         {
@@ -460,24 +479,29 @@ impl CallFrame {
                         .assign(target, (Record::datum(ty, row.clone()), DataType::Record))
                         .await;
                 }
-                VariableSlot { ty: DataType::Row(own), .. } => {
-                    if is_found && own.fields.len() != row.len() {
+                VariableSlot { ty: DataType::Row(variable_type), .. } => {
+                    if is_found && variable_type.fields.len() != row.len() {
                         self.report_widths()?;
                     }
-                    let fields = own
+                    let fields = variable_type
                         .types()
                         .zip(&mut values)
                         .map(|(ty, value)| self.convert(value, ty))
                         .collect::<Result<_, _>>()?;
-                    let mut value = Record::datum(&own, fields);
-                    if is_found && (own.rules != ty.rules || !own.types().eq(ty.types())) {
+                    let mut value = Record::datum(&variable_type, fields);
+                    if is_found
+                        && (variable_type.rules != ty.rules
+                            || !variable_type.types().eq(ty.types()))
+                    {
                         value = restrict_fields(value, &DataType::Record, &self.context).await?;
                     }
-                    return self.assign(target, (value, DataType::Row(own))).await;
+                    return self.assign(target, (value, DataType::Row(variable_type))).await;
                 }
                 _ => {} // a single value
             }
         }
+
+        // Otherwise each target takes one value.
         if is_found && targets.len() != row.len() && !targets.is_empty() {
             self.report_widths()?;
         }

@@ -25,7 +25,8 @@ impl CallFrame {
         steps: &[TargetStep],
         new: TypedValue,
     ) -> Result<Datum, SqlError> {
-        let (mut ty, mut path) = (whole.clone(), Vec::new());
+        let mut ty = whole.clone();
+        let mut path = Vec::new();
         for run in steps.chunk_by(|one, next| !is_field(one) && !is_field(next)) {
             ty = self.extend_path(&mut path, ty, run).await?;
         }
@@ -42,7 +43,7 @@ impl CallFrame {
         target.field.is_none()
             && slot.is_plain()
             && matches!(slot.ty, DataType::Array(_))
-            && target.subscripts.iter().all(|own| matches!(own, TargetStep::Index(_)))
+            && target.subscripts.iter().all(|step| matches!(step, TargetStep::Index(_)))
     }
 
     /// Assigns to such a target. An array that nothing else refers to is changed in place, so a loop fills it in linear time.
@@ -51,16 +52,17 @@ impl CallFrame {
         target: &AssignTarget,
         new: TypedValue,
     ) -> Result<(), SqlError> {
-        let (ty, mut path) = (self.slots[target.variable].ty.clone(), Vec::new());
+        let ty = self.slots[target.variable].ty.clone();
+        let mut path = Vec::new();
         let element = self.extend_path(&mut path, ty, &target.subscripts).await?;
         let new = self.checked(new, &element).await?;
-        let (slot, subscripts) =
-            (&mut self.slots[target.variable], &path[path.len() - target.subscripts.len()..]);
+        let slot = &mut self.slots[target.variable];
+        let subscripts = &path[path.len() - target.subscripts.len()..];
         let most = slot.value.size_bytes() + new.size_bytes();
         self.context.charge(new.size_bytes())?;
         let is_set = match &mut slot.value {
-            Datum::Array(own) => {
-                Arc::get_mut(own).map_or(Ok(false), |own| own.set_element(subscripts, &new))
+            Datum::Array(array) => {
+                Arc::get_mut(array).map_or(Ok(false), |array| array.set_element(subscripts, &new))
             }
             _ => Ok(false),
         };
@@ -80,11 +82,13 @@ impl CallFrame {
         ty: DataType,
         run: &[TargetStep],
     ) -> Result<DataType, SqlError> {
-        let is_slice = run.iter().any(|own| matches!(own, TargetStep::Slice(_)));
+        let is_slice = run.iter().any(|step| matches!(step, TargetStep::Slice(_)));
+
+        // Add the head of the step in the form that `with_part` reads, and find the type of the part.
         let inner = match (&ty, run) {
             (_, [TargetStep::Field(name)]) => {
                 if let DataType::Row(row) = &ty
-                    && let Some(at) = row.fields.iter().position(|own| own.0 == *name)
+                    && let Some(at) = row.fields.iter().position(|field| field.0 == *name)
                 {
                     path.extend([
                         Record::datum(row, vec![Datum::Null; row.fields.len()]),
@@ -114,6 +118,8 @@ impl CallFrame {
             }
             _ => return Err(SqlError::unsupported("an assignment to this subscript")),
         };
+
+        // Add the subscripts. A single subscript within a slice has the lower bound 1, and an omitted bound is `false`.
         for step in run {
             let bounds = match step {
                 TargetStep::Index(site) => {

@@ -68,6 +68,8 @@ impl CallFrame {
                 "cannot return non-composite value from function returning composite type";
             return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
         }
+
+        // Name the step for the field CONTEXT of the errors below.
         if self.set.is_none() {
             let what = if self.is_trigger {
                 "during function exit"
@@ -76,12 +78,16 @@ impl CallFrame {
             };
             self.place.step.set((0, what));
         }
+
+        // The fields of a record must have the types of the result. They are not cast.
         if let (Datum::Record(record), DataType::Row(wanted)) = (&value.0, &self.returns)
             && value.1 != self.returns
         {
-            let differs = |(own, wanted): (&DataType, &DataType)| own.oid() != wanted.oid();
+            let differs =
+                |(returned, wanted): (&DataType, &DataType)| returned.oid() != wanted.oid();
             if let Some(at) = record.ty.types().zip(wanted.types()).position(differs) {
-                let (own, wanted) = (&record.ty.fields[at].1, &wanted.fields[at].1);
+                let returned = &record.ty.fields[at].1;
+                let wanted = &wanted.fields[at].1;
                 let message = match self.is_trigger {
                     true => {
                         "returned row structure does not match the structure of the triggering table"
@@ -89,7 +95,7 @@ impl CallFrame {
                     false => "returned record type does not match expected record type",
                 };
                 return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(format!(
-                    "Returned type {own} does not match expected type {wanted} in column {}.",
+                    "Returned type {returned} does not match expected type {wanted} in column {}.",
                     at + 1
                 )));
             }
@@ -136,7 +142,11 @@ impl CallFrame {
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
         };
         let text = self.context.conforming(text)?;
-        let (mut values, mut types, mut result) = (Vec::new(), Vec::new(), ResultRows::default());
+
+        // The values of USING are the first parameters.
+        let mut values = Vec::new();
+        let mut types = Vec::new();
+        let mut result = ResultRows::default();
         let mut bytes = text.len();
         for site in using {
             let (value, ty) = self.context.holding(bytes, self.value(*site)).await?;
@@ -144,7 +154,10 @@ impl CallFrame {
             values.push(value);
             types.push(Some(ty));
         }
-        let (count, tables) = (values.len(), self.transition_tables());
+
+        // The transition tables of a trigger follow. They are the only variables that the text can name.
+        let count = values.len();
+        let tables = self.transition_tables();
         for slot in &self.slots[tables.clone()] {
             values.push(slot.value.clone());
             types.push(Some(slot.ty.clone()));
@@ -152,9 +165,11 @@ impl CallFrame {
         let variables = |names: &[Name]| {
             let at = self.compiled.code.variables[tables.clone()]
                 .iter()
-                .position(|own| own.name == names[0].text)?;
+                .position(|variable| variable.name == names[0].text)?;
             Some((count + at, 1, self.precedence()))
         };
+
+        // Run each statement of the text. The result is that of the last one.
         let work = async {
             for mut parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
                 if let Statement::Query(query) = &mut parsed.statement {
@@ -172,6 +187,7 @@ impl CallFrame {
                 let run = self.statement(&parsed.statement, values.as_slice().into(), &plan, keep);
                 result = self.context.holding(bytes, run).await?;
             }
+            // INTO keeps two rows. Its errors may show the values of USING.
             if keep == 2 {
                 result.using = values
                     .iter()
@@ -204,10 +220,13 @@ impl CallFrame {
 
     pub(super) async fn site(&self, site: SiteId, keep: usize) -> Result<ResultRows, SqlError> {
         let values = self.slots.iter().map(|slot| slot.value.clone()).collect();
-        let (own, plan) =
-            (&self.compiled.code.sites[site], |facts: &PlanFacts| self.plan(site, facts));
-        self.with_source(own.source.clone(), self.statement(&own.statement, values, &plan, keep))
-            .await
+        let code_site = &self.compiled.code.sites[site];
+        let plan = |facts: &PlanFacts| self.plan(site, facts);
+        self.with_source(
+            code_site.source.clone(),
+            self.statement(&code_site.statement, values, &plan, keep),
+        )
+        .await
     }
 
     /// Returns what a name means that is both a column and a variable.
@@ -231,8 +250,10 @@ impl CallFrame {
         {
             return Ok(Rc::clone(planned));
         }
-        let (CodeSite { statement, scope, .. }, used) =
-            (&code.sites[site], RefCell::new(Vec::from_iter(0..self.parameters)));
+
+        // Plan the statement with the variables as parameters, and record which of them it uses.
+        let CodeSite { statement, scope, .. } = &code.sites[site];
+        let used = RefCell::new(Vec::from_iter(0..self.parameters));
         let variables = |names: &[Name]| {
             let (at, parts) = code.variable(*scope, names)?;
             used.borrow_mut().push(at);
@@ -246,6 +267,8 @@ impl CallFrame {
             facts,
             (&variables, &rules, resolved.as_ref(), self.collation),
         )?);
+
+        // Cache the plan, unless it was made for particular values.
         if facts.values.is_some() {
             return Ok(planned);
         }
@@ -292,7 +315,8 @@ impl CallFrame {
         keep: usize,
     ) -> Pending<'a, ResultRows> {
         Box::pin(async move {
-            let (open, control) = (&self.context.open, self.context.nesting.control.take());
+            let open = &self.context.open;
+            let control = self.context.nesting.control.take();
             open.routines.borrow_mut().is_fresh &= statement.properties().runner == Runner::Session;
             let effects = || (open.txn.write_count(), self.context.facts.objects.cursor_uses.get());
             // At READ COMMITTED each statement sees what was committed before it began.
@@ -300,13 +324,15 @@ impl CallFrame {
             for _ in 0..ATTEMPTS_MAX {
                 self.context.tick(4 + values.len() / 8).await;
                 open.renew_authority(&self.context.services).await?;
-                let (context, before) =
-                    (Rc::new(self.context.child(Rc::clone(&values))), effects());
+                let context = Rc::new(self.context.child(Rc::clone(&values)));
+                let before = effects();
                 context.nesting.control.set(control.clone());
+                // A utility statement runs without the steps below.
                 if statement.properties().runner != Runner::Plan && !has_own_query(statement) {
                     let result = Box::pin(self.utility(statement, plan, keep, &context)).await;
                     return self.context.absorb(&context).and(result);
                 }
+                // Plan the statement. Start again after taking a new snapshot, or after waiting for a schema change.
                 let facts = PlanFacts::of(&context).await?;
                 let planned = plan(&facts)?;
                 if !planned.tables.is_empty() && std::mem::take(&mut is_stale) {
@@ -317,10 +343,12 @@ impl CallFrame {
                     context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }
                 if let Some(table) = open.use_tables(&planned.tables, false) {
-                    let (tables, wait) = (&planned.tables, context.facts.wait);
+                    let tables = &planned.tables;
+                    let wait = context.facts.wait;
                     Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;
                     continue;
                 }
+                // Some plans must be made again for the values of the variables.
                 let planned = if planned.plan.needs_values {
                     plan(&facts.with_values(&values))?
                 } else {
@@ -333,6 +361,7 @@ impl CallFrame {
                     return Ok(ResultRows { count, ..ResultRows::default() });
                 }
                 self.admit(statement, &planned, &context)?;
+                // Run the plan. It can be retried only if it has written no row and used no cursor.
                 let mark = open.routines.borrow().mark();
                 let mut memory = KeptMemory::new(&context.facts.objects);
                 memory.add(mark.size_bytes())?;
@@ -370,7 +399,8 @@ async fn rows(
     keep: usize,
 ) -> Result<ResultRows, SqlError> {
     check_parameters(planned, context)?;
-    let (mut cursor, mut rows) = (Cursor::start(planned, context).await?, VecDeque::new());
+    let mut cursor = Cursor::start(planned, context).await?;
+    let mut rows = VecDeque::new();
     while (keep == 0 || rows.len() < keep)
         && let Fetched::Rows(mut batch) = cursor.next(u64::MAX).await?
     {
@@ -389,7 +419,7 @@ async fn rows(
 /// Returns the type of the rows of a result.
 pub(super) fn row_type(fields: &[Field]) -> Arc<RowType> {
     let rules = TypeRules::of_fields(fields.iter().map(shardforge_planner::bind::variable_rules));
-    let fields = fields.iter().map(|own| (own.name.clone(), own.ty.clone())).collect();
+    let fields = fields.iter().map(|field| (field.name.clone(), field.ty.clone())).collect();
     Arc::new(RowType { rules, ..RowType::new(fields) })
 }
 
@@ -399,8 +429,8 @@ fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
         Statement::CreateTableAs(create) => {
             Cow::Owned(Statement::Query(Box::new(Query::clone(&create.query))))
         }
-        Statement::Explain(own) => Cow::<Statement>::Borrowed(&own.statement),
-        Statement::DeclareCursor(own) => Cow::Owned(Statement::Query(own.query.clone())),
+        Statement::Explain(explain) => Cow::<Statement>::Borrowed(&explain.statement),
+        Statement::DeclareCursor(declare) => Cow::Owned(Statement::Query(declare.query.clone())),
         other => Cow::Borrowed(other),
     }
 }
@@ -411,7 +441,8 @@ impl CallFrame {
         let control = self.control.clone().filter(|_| self.guards == 0);
         self.exchange(control.as_deref(), TransactionRequest::Continue).await;
         self.context.nesting.control.set(control.clone());
-        let (compiled, result) = (Rc::clone(&self.compiled), self.site(site, 1).await?);
+        let compiled = Rc::clone(&self.compiled);
+        let result = self.site(site, 1).await?;
         self.exchange(control.as_deref(), TransactionRequest::Continue).await;
         let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };
         let planned = self.plan(site, &PlanFacts::held(&self.context)?)?;

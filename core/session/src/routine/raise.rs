@@ -15,8 +15,8 @@ use std::rc::Rc;
 fn catches(condition: Option<SqlState>, state: SqlState) -> bool {
     let class = &state.0[..2];
     !matches!(class, b"40" | b"57" | b"72" | b"XX")
-        && condition.map_or(state != sqlstate::ASSERT_FAILURE, |own| {
-            own == state || own.0.strip_suffix(b"000") == Some(class)
+        && condition.map_or(state != sqlstate::ASSERT_FAILURE, |handled_state| {
+            handled_state == state || handled_state.0.strip_suffix(b"000") == Some(class)
         })
 }
 
@@ -40,6 +40,7 @@ impl CallFrame {
 
     /// Runs a block that has handlers within a savepoint.
     async fn guarded(&mut self, block: &CodeBlock) -> Result<CodeFlow, SqlError> {
+        // Record the state to which an error returns. Read-only code needs no savepoint.
         let open = Rc::clone(&self.context.open);
         let savepoint = (!self.context.nesting.is_read_only).then(|| open.set_inner_savepoint());
         let settings = self.context.mark_settings();
@@ -47,11 +48,12 @@ impl CallFrame {
         self.guards += 1;
         let result = self.steps(&block.steps).await.map_err(|error| self.place.traced(error));
         self.guards -= 1;
+
+        // Find the first handler for the error. If there is one, undo the effects of the block.
         let handler = result.as_ref().err().and_then(|error| {
-            block
-                .handlers
-                .iter()
-                .find(|(conditions, _)| conditions.iter().any(|own| catches(*own, error.state)))
+            block.handlers.iter().find(|(conditions, _)| {
+                conditions.iter().any(|condition| catches(*condition, error.state))
+            })
         });
         if let (Err(error), Some(_)) = (&result, handler) {
             self.context.audit_error(error).await;
@@ -69,9 +71,13 @@ impl CallFrame {
             (result, _) => return result,
         };
         self.context.facts.advisory.roll_back_to(advisory_calls).await;
+
+        // Set SQLSTATE and SQLERRM.
         for (at, text) in [(block.state, error.state.as_str()), (block.state + 1, &error.message)] {
             self.store(at, VariableSlot::new((Datum::text(text), DataType::Text))).await?;
         }
+
+        // Run the handler. The error stays available for RAISE and GET STACKED DIAGNOSTICS.
         let bytes = error.size_bytes();
         self.context.charge(bytes)?;
         let outer = self.caught.replace(error);
@@ -141,7 +147,10 @@ impl CallFrame {
             "warning" => sqlstate::WARNING,
             _ => sqlstate::SUCCESS,
         };
-        let (mut error, mut condition) = (SqlError::new(state, ""), raise.condition.clone());
+
+        // Build the message from the format and its arguments.
+        let mut error = SqlError::new(state, "");
+        let mut condition = raise.condition.clone();
         for (at, part) in raise.format.iter().enumerate() {
             error.message.push_str(part);
             if let Some(site) = raise.arguments.get(at) {
@@ -150,6 +159,8 @@ impl CallFrame {
                 check_size(error.message.len())?;
             }
         }
+
+        // Apply the options of USING. Each field can be set only once.
         let mut message = (!raise.format.is_empty()).then(|| error.message.clone());
         for (name, site) in &raise.options {
             let held = error.size_bytes() + message.as_ref().map_or(0, String::len);
@@ -181,10 +192,14 @@ impl CallFrame {
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
             }
         }
+
+        // Without a message, the text is the condition or else the SQLSTATE.
         if let Some(condition) = &condition {
             error.state = condition_state(condition)?;
         }
         error.message = message.or(condition).unwrap_or_else(|| state.to_string());
+
+        // EXCEPTION fails. The other levels send a notice, or do nothing.
         let severity = match raise.level.as_str() {
             "exception" => return Err(error.with(|fields| fields.is_raised = true)),
             "warning" => NoticeSeverity::Warning,

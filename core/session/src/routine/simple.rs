@@ -43,7 +43,8 @@ impl SimpleExpr {
         if !is_alone || count < planned.plan.parameter_slots || expr.is_volatile() {
             return None;
         }
-        let (mut expr, mut variables) = (expr.clone(), Vec::new());
+        let mut expr = expr.clone();
+        let mut variables = Vec::new();
         let mut open = vec![&mut expr];
         while let Some(part) = open.pop() {
             if let Expr::Param(at) = *part {
@@ -66,7 +67,7 @@ impl SimpleExpr {
 impl CallFrame {
     /// Returns the value of an expression, or `None` if it has to run as a statement. Its first run always does.
     pub(super) fn simple_value(&self, site: SiteId) -> Result<Option<TypedValue>, SqlError> {
-        self.simple_part(site, |own| Some(&own.expr))
+        self.simple_part(site, |simple| Some(&simple.expr))
     }
 
     /// Runs `variable := variable || item` without a copy of the array. Returns false and changes nothing if that is not possible.
@@ -80,7 +81,8 @@ impl CallFrame {
         if !matches!(slot.value, Datum::Array(_)) || !slot.is_plain() {
             return Ok(false);
         }
-        let Some((item, ty)) = self.simple_part(site, |own| own.appended_to(variable))? else {
+        let Some((item, ty)) = self.simple_part(site, |simple| simple.appended_to(variable))?
+        else {
             return Ok(false);
         };
         let slot = &mut self.slots[variable];
@@ -103,7 +105,8 @@ impl CallFrame {
         site: SiteId,
         part: impl FnOnce(&SimpleExpr) -> Option<&Expr>,
     ) -> Result<Option<TypedValue>, SqlError> {
-        let (context, plans) = (&self.context, self.compiled.plans.borrow());
+        let context = &self.context;
+        let plans = self.compiled.plans.borrow();
         let Some(SitePlan { planned, catalog, used, rules, simple: Some(simple), .. }) =
             plans.get(&site)
         else {

@@ -78,6 +78,7 @@ impl CallFrame {
             }
             CodeStep::Declare(variable, ty, value) => self.declare(*variable, ty, *value).await?,
             CodeStep::Assign(target, site) => {
+                // An append to a whole variable has a fast path.
                 let is_whole = target.field.is_none() && target.subscripts.is_empty();
                 if !(is_whole && self.simple_append(target.variable, *site)?) {
                     self.assign(target, self.value(*site).await?).await?;
@@ -172,6 +173,7 @@ impl CallFrame {
         into: &[AssignTarget],
         strict: bool,
     ) -> Result<(), SqlError> {
+        // Statements that may end or change the transaction need the session.
         if let CodeQuery::Static(site) = query
             && self.compiled.code.sites[*site].statement.may_end_transaction()
         {
@@ -185,6 +187,8 @@ impl CallFrame {
             Box::pin(self.exchange(Some(&control), request)).await;
             return Ok(());
         }
+
+        // Run the statement. INTO keeps two rows, which is enough to detect that there are too many.
         let mut result = self.query(query, if into.is_empty() { 0 } else { 2 }).await?;
         let count =
             if into.is_empty() { result.count } else { Some(result.rows.len().min(1) as u64) };
@@ -192,6 +196,8 @@ impl CallFrame {
             CodeQuery::Static(_) => self.count(count),
             CodeQuery::Dynamic(..) => self.row_count = count.unwrap_or(0),
         }
+
+        // Check the number of rows, and assign the first one. A statement that changes rows may return at most one.
         let changes = matches!(query, CodeQuery::Static(site) if !matches!(self.compiled.code.sites[*site].statement, Statement::Query(_)));
         let fails = |state, message: &str| {
             self.with_parameters(SqlError::new(state, message), query, &result.using)
@@ -325,7 +331,9 @@ impl CallFrame {
             }
             LoopKind::Rows(targets, query) => Iteration::Rows(targets, self.kept(query).await?),
             LoopKind::Count { variable, reverse, from, to, by } => {
-                let (next, last) = (bound(*from).await?, bound(*to).await?);
+                // The bounds and the step are evaluated only once.
+                let next = bound(*from).await?;
+                let last = bound(*to).await?;
                 let by = match by {
                     Some(by) => bound(*by).await?,
                     None => 1,
@@ -342,6 +350,7 @@ impl CallFrame {
                 }
             }
             LoopKind::Elements(targets, slice, site) => {
+                // FOREACH iterates over the elements or the slices of an array.
                 match self.sliced(self.value(*site).await?.0, *slice, &targets[0])? {
                     Datum::Array(array) => {
                         self.context.charge(row_bytes(&array.items))?;
@@ -369,6 +378,8 @@ impl CallFrame {
                 format!("slice dimension ({slice}) is out of the valid range 0..{}", shape.len());
             return Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
         }
+
+        // The loop variable must be an array for slices, and must not be one for single elements.
         if target.field.is_none()
             && self.slots[target.variable].ty.element().is_some() != (0 < slice)
             && (0 < slice || !matches!(array.element, DataType::Array(_)))
@@ -382,13 +393,16 @@ impl CallFrame {
         if slice == 0 {
             return Ok(value);
         }
-        let (mut ty, mut parts) = (array.element.clone(), array.items.clone());
+
+        // Group the elements by one dimension at a time, beginning with the innermost one.
+        let mut ty = array.element.clone();
+        let mut parts = array.items.clone();
         for len in shape.into_iter().rev().take(slice) {
             parts = parts
                 .chunks(len.max(1))
-                .map(|own| match ty == array.element {
-                    true => Ok(Datum::array(ty.clone(), own.to_vec())),
-                    false => stacked(&ty, own.to_vec()),
+                .map(|chunk| match ty == array.element {
+                    true => Ok(Datum::array(ty.clone(), chunk.to_vec())),
+                    false => stacked(&ty, chunk.to_vec()),
                 })
                 .collect::<Result<_, _>>()?;
             ty = DataType::array_of(array.element.clone());
@@ -399,7 +413,7 @@ impl CallFrame {
     /// Sets the variables for the next round of a loop. Returns false at its end.
     async fn advance(&mut self, iteration: &mut Iteration<'_>) -> Result<bool, SqlError> {
         match iteration {
-            Iteration::Cursor(fetch, own) => Box::pin(self.next_of_loop(fetch, own)).await,
+            Iteration::Cursor(fetch, cursor) => Box::pin(self.next_of_loop(fetch, cursor)).await,
             Iteration::While(condition) => self.holds(*condition).await,
             Iteration::Rows(targets, result) => {
                 Ok(!result.rows.is_empty() && self.fetch(result, targets).await?)
@@ -413,6 +427,7 @@ impl CallFrame {
             Iteration::Elements(targets, array, at) => {
                 let Some(item) = array.items.get(*at) else { return Ok(false) };
                 *at += 1;
+                // A single target takes the element. Several targets take its fields.
                 match (*targets, item) {
                     ([target], _) => {
                         self.assign(target, (item.clone(), array.element.clone())).await?
@@ -437,12 +452,15 @@ impl CallFrame {
 
     async fn repeat(
         &mut self,
-        own: &str,
+        loop_label: &str,
         kind: &LoopKind,
         steps: &[CodeStep],
     ) -> Result<CodeFlow, SqlError> {
-        let (mut iteration, mut found) = (self.begin(kind).await?, false);
+        let mut iteration = self.begin(kind).await?;
+        let mut found = false;
         let place = self.place.step.get();
+
+        // Run the body until the iteration ends. EXIT and CONTINUE with another label pass to the outer statements.
         let flow = loop {
             self.place.step.set(place);
             match self.advance(&mut iteration).await {
@@ -457,7 +475,9 @@ impl CallFrame {
             };
             match flow {
                 Ok(CodeFlow::Next) => {}
-                Ok(CodeFlow::Leave { continues, label }) if label.is_empty() || label == own => {
+                Ok(CodeFlow::Leave { continues, label })
+                    if label.is_empty() || label == loop_label =>
+                {
                     if !continues {
                         break Ok(CodeFlow::Next);
                     }
@@ -465,19 +485,23 @@ impl CallFrame {
                 other => break other,
             }
         };
+
+        // Release the cursor or the memory of the loop, also after an error.
         match &iteration {
-            Iteration::Cursor(_, own) => {
+            Iteration::Cursor(_, cursor) => {
                 self.context
                     .open
                     .routines
                     .borrow_mut()
                     .cursors(self.context.facts.compartment)
-                    .remove(&own.result.line.name);
+                    .remove(&cursor.result.line.name);
             }
             Iteration::Rows(_, rest) => self.discard(rest),
             Iteration::Elements(_, array, _) => self.context.release(row_bytes(&array.items)),
             Iteration::While(_) | Iteration::Count { .. } => {}
         }
+
+        // FOR and FOREACH set FOUND to whether the body has run.
         if flow.is_ok() && !matches!(kind, LoopKind::While(_)) {
             self.set_found(found);
         }

@@ -29,15 +29,17 @@ impl CallFrame {
         query: &CodeQuery,
         using: &[TypedValue],
     ) -> SqlError {
-        let (code, setting) = (
-            &self.compiled.code,
-            self.context.settings().show("plpgsql.print_strict_params").unwrap_or_default(),
-        );
+        // The option of the routine has priority over the setting.
+        let code = &self.compiled.code;
+        let setting =
+            self.context.settings().show("plpgsql.print_strict_params").unwrap_or_default();
         if code.prints_parameters.or(ViewSettings::truth(&setting.to_ascii_lowercase()))
             != Some(true)
         {
             return error;
         }
+
+        // Collect the names and values.
         let mut all = Vec::from_iter(
             using.iter().zip(1..).map(|((value, ty), number)| (format!("${number}"), value, ty)),
         );
@@ -53,6 +55,8 @@ impl CallFrame {
                 ));
             }
         }
+
+        // Format them as the detail. If that fails, the error stays as it is.
         let detail = self.with_formats(|context| {
             let mut text = String::new();
             for (name, value, ty) in &all {

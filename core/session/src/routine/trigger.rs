@@ -33,7 +33,8 @@ pub(super) const VARIABLES: [&str; 12] = [
 
 /// Whether the WHEN of a trigger is true. The fields of a missing row are null.
 pub(super) async fn applies(due: &TriggerEvent, context: &ExecContext) -> Result<bool, SqlError> {
-    let (table, trigger) = (&due.table, &due.table.triggers[due.trigger]);
+    let table = &due.table;
+    let trigger = &due.table.triggers[due.trigger];
     let Some(stored) = &trigger.condition else { return Ok(true) };
     let nulls = || vec![Datum::Null; table.columns.len()];
     let row = [&due.old, &due.new].map(|row| row.clone().unwrap_or_else(nulls)).concat();
@@ -56,12 +57,15 @@ fn rows(due: &TriggerEvent) -> Vec<TypedValue> {
 
 /// Calls the function of a trigger and returns its result.
 pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Datum, SqlError> {
-    let (table, trigger, catalog) =
-        (&due.table, &due.table.triggers[due.trigger], context.open.catalog().await?);
+    let table = &due.table;
+    let trigger = &due.table.triggers[due.trigger];
+    let catalog = context.open.catalog().await?;
     if trigger.function < FIRST_USER_OID {
         return super::built_in_trigger::run(due, context);
     }
     let routine = find(&catalog, trigger.function)?;
+
+    // Compute the values of the `TG_` variables. The subscripts of `TG_ARGV` begin at 0.
     let operation = TriggerKind(due.event).events().next().unwrap_or_default();
     let texts = [
         &trigger.name,
@@ -85,18 +89,25 @@ pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Dat
         .into_iter()
         .map(Datum::text)
         .chain([Datum::Oid(table.oid), Datum::Int4(trigger.arguments.len() as i32)]);
+
+    // The variables are NEW and OLD, the `TG_` variables, and then the transition tables.
     let mut values = rows(due);
     values.extend(others.map(|value| (value.clone(), value.natural_type())));
     values.push((arguments, DataType::array_of(DataType::Text)));
     let mut names = Vec::new();
-    for (name, rows) in
-        trigger.clauses.tables.iter().zip(due.tables.iter().flat_map(|own| own.iter()))
+    for (name, rows) in trigger
+        .clauses
+        .tables
+        .iter()
+        .zip(due.tables.iter().flat_map(|transition_tables| transition_tables.iter()))
     {
         let Some(name) = name else { continue };
         context.tick(rows.listed().len()).await;
         names.push(transition_variable(name));
         values.push((rows.clone(), rows.natural_type()));
     }
+
+    // The code is compiled for each trigger, because the names of the transition tables belong to the trigger.
     let code = async || parsed(routine, names, context).await;
     let compiled = CompiledCode::cached(&catalog, (routine.oid, trigger.oid), code).await?;
     let returns = values[0].1.clone();

@@ -35,6 +35,8 @@ impl CallFrame {
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
         let properties = statement.properties();
+
+        // CREATE TABLE AS EXECUTE runs a prepared statement.
         if let Statement::CreateTableAs(create) = statement
             && let Some((name, args)) = prepared_source(create)
         {
@@ -59,21 +61,27 @@ impl CallFrame {
                 return Ok(column(name, vec![Datum::text(&context.settings().show(name)?)]));
             }
             Statement::Explain(wanted) => return explained(wanted, plan, context).await,
-            Statement::DeclareCursor(own) if !own.hold && !own.binary => {
-                let query = Statement::Query(own.query.clone());
+            Statement::DeclareCursor(declare) if !declare.hold && !declare.binary => {
+                // Read all rows now, as OPEN does.
+                let query = Statement::Query(declare.query.clone());
                 let result = self
                     .statement(&query, Rc::clone(&context.parameters), plan, usize::MAX)
                     .await?;
-                self.add_cursor(own.name.text.clone(), "", result, own.scroll)?;
+                self.add_cursor(declare.name.text.clone(), "", result, declare.scroll)?;
                 context.open.volatile.forbid_repeat();
             }
-            Statement::Fetch(own) => {
+            Statement::Fetch(fetch) => {
                 return self
-                    .fetch_from(&own.name.text, own.direction, if own.is_move { 0 } else { keep })
+                    .fetch_from(
+                        &fetch.name.text,
+                        fetch.direction,
+                        if fetch.is_move { 0 } else { keep },
+                    )
                     .await;
             }
             Statement::CloseCursor(Some(name)) => self.close(&name.text)?,
             Statement::SetTransaction(modes) => {
+                // Here the statement is accepted only if it changes no mode.
                 if self.changed_modes(modes)? != context.settings().modes {
                     return Err(SqlError::unsupported(
                         "SET TRANSACTION where COMMIT is not allowed",
@@ -109,19 +117,20 @@ impl CallFrame {
         keep: usize,
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
+        // Find the prepared statement in the session, and parse its text again.
         let Some(line) = context
             .facts
             .client_objects()
             .into_iter()
             .flat_map(|objects| objects.prepared())
-            .find(|own| own.name == name.text)
+            .find(|line| line.name == name.text)
         else {
             let message = format!("prepared statement \"{name}\" does not exist");
             return Err(SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message));
         };
         let parsed = context.services.parsed(&line.statement, shardforge_parser::parse_one).await?;
         let Some(Statement::Prepare(prepare)) =
-            parsed.map(|own| own.statement).filter(|_| line.from_sql)
+            parsed.map(|parsed| parsed.statement).filter(|_| line.from_sql)
         else {
             return Err(SqlError::unsupported(
                 "EXECUTE of a statement of the protocol in a routine",
@@ -131,19 +140,28 @@ impl CallFrame {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
         }
-        let (facts, mut values) = (PlanFacts::of(context).await?, Vec::new());
+
+        // Evaluate the arguments, and apply the rules of the declared types.
+        let facts = PlanFacts::of(context).await?;
+        let mut values = Vec::new();
         let bare = Rc::new(context.child(Rc::from([])));
         let mut size = InputSize::default();
         for (at, (arg, ty)) in args.iter().zip(&line.parameters).enumerate() {
-            let rules = prepare.types.get(at).map(|own| rules_in(own, &facts)).unwrap_or_default();
+            let rules = prepare
+                .types
+                .get(at)
+                .map(|type_name| rules_in(type_name, &facts))
+                .unwrap_or_default();
             let value = size.counted(ddl::constant(arg, ty, &bare).await?)?;
             values.push(restrict_value(value, ty, rules, context).await?);
         }
+
+        // Run the statement, or create a table from its result.
         let types: Vec<_> = line.parameters.iter().cloned().map(Some).collect();
         let plan =
             |facts: &PlanFacts| planned::plan(&prepare.statement, &types, facts).map(Rc::new);
         let statement = match (into, &prepare.statement) {
-            (None, own) => own.clone(),
+            (None, prepared_statement) => prepared_statement.clone(),
             (Some(create), Statement::Query(query)) => Statement::CreateTableAs(
                 CreateTableAs { query: (**query).clone(), ..create.clone() }.into(),
             ),
@@ -205,7 +223,8 @@ async fn explained(
     plan: &dyn Fn(&PlanFacts) -> Result<Rc<Planned>, SqlError>,
     context: &Rc<ExecContext>,
 ) -> Result<ResultRows, SqlError> {
-    let (open, began) = (&context.open, context.services.clock.now().mono);
+    let open = &context.open;
+    let began = context.services.clock.now().mono;
     if wanted.analyze && context.nesting.is_read_only {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
@@ -232,13 +251,14 @@ async fn explained(
 /// Returns a result with one column.
 fn column(name: &str, values: Vec<Datum>) -> ResultRows {
     let ty = values.first().map_or(DataType::Text, Datum::natural_type);
-    let (ty, count) = (Arc::new(RowType::new(vec![(name.to_owned(), ty)])), values.len() as u64);
+    let ty = Arc::new(RowType::new(vec![(name.to_owned(), ty)]));
+    let count = values.len() as u64;
     ResultRows {
         ty: Some(ty),
         count: Some(count),
         using: Vec::new(),
         tracking: None,
-        rows: values.into_iter().map(|own| vec![own]).collect(),
+        rows: values.into_iter().map(|value| vec![value]).collect(),
     }
 }
 

@@ -65,12 +65,12 @@ struct Applier<'a> {
 
 /// Applies changes until an error occurs.
 pub(super) async fn run(worker: &Worker) -> SqlError {
-    let mut own = match Applier::start(worker).await {
-        Ok(own) => own,
+    let mut applier = match Applier::start(worker).await {
+        Ok(applier) => applier,
         Err(error) => return error,
     };
-    let Err(error) = own.follow().await;
-    if own.batch.0 == 0
+    let Err(error) = applier.follow().await;
+    if applier.batch.0 == 0
         || !error.is_raised
             && ["08", "40", "530", "531", "55P", "57", "58"]
                 .iter()
@@ -78,8 +78,8 @@ pub(super) async fn run(worker: &Worker) -> SqlError {
     {
         return error;
     }
-    worker.progress.borrow_mut().failed_at = own.last.position;
-    if 1 < own.batch.0 || own.has_held {
+    worker.progress.borrow_mut().failed_at = applier.last.position;
+    if 1 < applier.batch.0 || applier.has_held {
         return SqlError::serialization("one of several changes has failed");
     }
     let is_of_format = worker.subscription.is_binary
@@ -93,22 +93,28 @@ pub(super) async fn run(worker: &Worker) -> SqlError {
     error.hint(format!(
         "{remedy} To omit the transaction instead, run ALTER SUBSCRIPTION {} SKIP (lsn = '{}').",
         quote_ident(&worker.subscription.name),
-        show_lsn(own.last.position)
+        show_lsn(applier.last.position)
     ))
 }
 
 impl<'a> Applier<'a> {
     async fn start(worker: &'a Worker) -> Result<Self, SqlError> {
-        let (Worker { services, subscription, database, .. }, confirmed) =
-            (worker, worker.progress.borrow().position);
+        let Worker { services, subscription, database, .. } = worker;
+        let confirmed = worker.progress.borrow().position;
+
+        // Open the local session and the replication connection.
         let local = Link::local(services, subscription, &database.name).await?;
         let mut source = Link::upstream(services, subscription, true).await?;
-        let names = Vec::from_iter(subscription.publications.iter().map(|own| quote_ident(own)))
-            .join(",")
-            .replace('\'', "''");
+        let names = Vec::from_iter(
+            subscription.publications.iter().map(|publication| quote_ident(publication)),
+        )
+        .join(",")
+        .replace('\'', "''");
         let start = show_lsn(confirmed);
-        let (slot, binary) =
-            (subscription.slot.as_deref().unwrap_or_default(), subscription.is_binary);
+
+        // Start the stream at the confirmed position, and wait until the publisher has switched to it.
+        let slot = subscription.slot.as_deref().unwrap_or_default();
+        let binary = subscription.is_binary;
         source.send(ClientRequest::Query(format!("START_REPLICATION SLOT \"{slot}\" LOGICAL {start} (proto_version '1', publication_names '{names}', binary '{binary}')")));
         while in_time(services, source.next()).await? != ClientReply::CopyBothResponse {}
         let (catalog, relations, mappings, prepared, sent, sent_bytes, last, batch) =
@@ -135,7 +141,8 @@ impl<'a> Applier<'a> {
     }
 
     async fn follow(&mut self) -> Result<Infallible, SqlError> {
-        let (clock, mut silence) = (&self.worker.services.clock, Duration::ZERO);
+        let clock = &self.worker.services.clock;
+        let mut silence = Duration::ZERO;
         while silence < knob::subscription_silence_max() {
             let mut reply = self.source.next().now_or_never();
             if self.report_at <= clock.now().mono
@@ -171,13 +178,13 @@ impl<'a> Applier<'a> {
             }
             self.release_all().await?;
             self.flush().await?;
-            let progress = self.worker.update(|own| {
-                own.copied.retain(|_, snapshot| own.position < *snapshot);
+            let progress = self.worker.update(|progress| {
+                progress.copied.retain(|_, snapshot| progress.position < *snapshot);
                 if 0 < self.batch.0 {
-                    own.attempts = 0;
+                    progress.attempts = 0;
                 }
-                if own.failed_at < own.position {
-                    (own.error, own.failures) = (None, 0);
+                if progress.failed_at < progress.position {
+                    (progress.error, progress.failures) = (None, 0);
                 }
             });
             self.local.commit(&progress).await?;
@@ -189,7 +196,8 @@ impl<'a> Applier<'a> {
 
     /// Sends the committed position if that is due.
     fn confirm(&mut self) {
-        let (now, position) = (self.worker.services.clock.now(), self.confirmed.to_be_bytes());
+        let now = self.worker.services.clock.now();
+        let position = self.confirmed.to_be_bytes();
         if self.report_at <= now.mono {
             self.report_at = now.mono + knob::subscription_report_every();
             self.source.send(ClientRequest::CopyData(
@@ -210,11 +218,11 @@ impl<'a> Applier<'a> {
     /// Notes that all commits before a position have arrived. At `stop_lsn` it never returns.
     async fn reach(&mut self, position: u64, time: u64) -> Result<(), SqlError> {
         let Worker { services, subscription, progress, .. } = self.worker;
-        let stop = Some(subscription.stop_lsn).filter(|own| (1..=position).contains(own));
+        let stop = Some(subscription.stop_lsn).filter(|stop_lsn| (1..=position).contains(stop_lsn));
         {
-            let mut own = progress.borrow_mut();
-            own.position = stop.unwrap_or(position).max(own.position);
-            own.times = Some([
+            let mut progress = progress.borrow_mut();
+            progress.position = stop.unwrap_or(position).max(progress.position);
+            progress.times = Some([
                 time.cast_signed().clamp(0, 1 << 60),
                 moment_micros(services.clock.now().wall),
             ]);
@@ -284,7 +292,8 @@ impl<'a> Applier<'a> {
         self.relations.insert(oid, (Rc::new(SourceTable::decode(&mut reader)?), body.len() + 256));
         self.mappings.remove(&oid);
         work::charge(self.relations.len() as u64 / 16);
-        (self.relations.values().map(|own| own.1).sum::<usize>() < limit::UPSTREAM_BYTES_MAX)
+        (self.relations.values().map(|relation| relation.1).sum::<usize>()
+            < limit::UPSTREAM_BYTES_MAX)
             .then_some(())
             .ok_or(CodecError::Malformed("too many tables"))
     }
@@ -296,25 +305,29 @@ impl<'a> Applier<'a> {
             return Ok(false);
         }
         let local = match self.mappings.entry(oid) {
-            Entry::Occupied(own) => own.get().table.oid,
-            Entry::Vacant(own) => {
+            Entry::Occupied(entry) => entry.get().table.oid,
+            Entry::Vacant(entry) => {
                 let (source, _) = self
                     .relations
                     .get(&oid)
                     .ok_or(CodecError::Malformed("unknown table"))
                     .map_err(malformed)?;
-                own.insert(TableMapping::new(
-                    &self.catalog,
-                    &database.name,
-                    target_table(&self.catalog, database.oid, &source.names)?,
-                    Rc::clone(source),
-                ))
-                .table
-                .oid
+                entry
+                    .insert(TableMapping::new(
+                        &self.catalog,
+                        &database.name,
+                        target_table(&self.catalog, database.oid, &source.names)?,
+                        Rc::clone(source),
+                    ))
+                    .table
+                    .oid
             }
         };
-        let is_in_copy =
-            progress.borrow().copied.get(&local).is_some_and(|snapshot| self.last.position < *snapshot);
+        let is_in_copy = progress
+            .borrow()
+            .copied
+            .get(&local)
+            .is_some_and(|snapshot| self.last.position < *snapshot);
         Ok(subscription.tables.contains_key(&local) && !is_in_copy)
     }
 

@@ -30,18 +30,17 @@ struct Copies<'a> {
 
 /// Copies the tables that wait for that.
 pub(super) async fn run(worker: &Worker) -> Result<(), SqlError> {
-    let (services, waiting) = (&worker.services, worker.progress.borrow().uncopied.clone());
+    let services = &worker.services;
+    let waiting = worker.progress.borrow().uncopied.clone();
     if waiting.is_empty() {
         return Ok(());
     }
-    let turn = worker.update(|own| own.copied_rows = 0).turn;
+    let turn = worker.update(|progress| progress.copied_rows = 0).turn;
     let mut exporter = Link::upstream(services, &worker.subscription, true).await?;
     let created = exporter.rows(format!("CREATE_REPLICATION_SLOT shardforge_copy_{turn:x} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'export')")).await?;
     let [_, position, name] = created.into_iter().next().unwrap_or_default();
-    let (count, catalog) = (
-        waiting.len().min(knob::subscription_copies_max()),
-        services.catalog.refresh(&services.source).await?,
-    );
+    let count = waiting.len().min(knob::subscription_copies_max());
+    let catalog = services.catalog.refresh(&services.source).await?;
     worker.begin_attempt().await?;
     let all = Copies {
         worker,
@@ -57,10 +56,10 @@ impl Copies<'_> {
     async fn commit(&self, local: &mut Link, table: u32) -> Result<(), SqlError> {
         let mut is_sound = self.committing.lock().await;
         std::mem::take(&mut *is_sound).then_some(()).ok_or_else(replaced)?;
-        let progress = self.worker.update(|own| {
-            own.uncopied.remove(&table);
-            own.copied.insert(table, self.snapshot.1);
-            (own.error, own.failures, own.attempts) = (None, 0, 0);
+        let progress = self.worker.update(|progress| {
+            progress.uncopied.remove(&table);
+            progress.copied.insert(table, self.snapshot.1);
+            (progress.error, progress.failures, progress.attempts) = (None, 0, 0);
         });
         local.commit(&progress).await.map(|()| *is_sound = true)
     }
@@ -69,13 +68,19 @@ impl Copies<'_> {
     async fn report(&self) -> Result<(), SqlError> {
         let Worker { services, database, progress, .. } = self.worker;
         while !progress.borrow().uncopied.is_empty() {
-            let (guard, own) = (self.committing.lock().await, progress.borrow().clone());
+            let guard = self.committing.lock().await;
+            let local_progress = progress.borrow().clone();
             let count = |old: SubscriptionProgress| {
-                (old.turn == own.turn)
-                    .then_some(SubscriptionProgress { copied_rows: own.copied_rows, ..old })
+                (old.turn == local_progress.turn).then_some(SubscriptionProgress {
+                    copied_rows: local_progress.copied_rows,
+                    ..old
+                })
             };
             // A failure must not end copies that may have run for hours.
-            let _ = slots::commit(services, async |txn| own.edit(txn, database, count).await).await;
+            let _ = slots::commit(services, async |txn| {
+                local_progress.edit(txn, database, count).await
+            })
+            .await;
             drop(guard);
             services.clock.sleep(knob::subscription_report_every() / 2).await;
         }
@@ -95,8 +100,8 @@ impl Copies<'_> {
             local.query("BEGIN").await?;
             if let Some(table) = self.catalog.table_by_oid(oid) {
                 self.copy_table(table, &mut source, &mut local).await.map_err(|error| {
-                    error.context(&format!("first copy of table {}", qualified(table))).with(|own| {
-                        own.hint.get_or_insert_with(|| "Change the table or its rows here. The copy is repeated until it succeeds.".to_owned());
+                    error.context(&format!("first copy of table {}", qualified(table))).with(|fields| {
+                        fields.hint.get_or_insert_with(|| "Change the table or its rows here. The copy is repeated until it succeeds.".to_owned());
                     })
                 })?;
             }
@@ -143,8 +148,9 @@ impl Copies<'_> {
         table: &TableDescriptor,
         source: &mut Link,
     ) -> Result<(String, String), SqlError> {
+        // Ask the publisher for the published columns, the row filters, its primary key and the kind of the table.
         let [schema, name, whole] =
-            [&table.schema, &table.name, &qualified(table)].map(|own| escape_literal(own));
+            [&table.schema, &table.name, &qualified(table)].map(|text| escape_literal(text));
         let listed = literals(&self.worker.subscription.publications);
         let found = source.rows::<4>(format!("SELECT attname, rowfilter, attnum = ANY (conkey), relkind FROM pg_publication_tables CROSS JOIN pg_class c \
             LEFT JOIN pg_constraint ON conrelid = c.oid AND contype = 'p' LEFT JOIN pg_attribute ON attrelid = c.oid AND attname = ANY (attnames) \
@@ -157,14 +163,17 @@ impl Copies<'_> {
             )
             .hint("Run ALTER SUBSCRIPTION ... REFRESH PUBLICATION."));
         };
+
+        // Each publication repeats the columns. A row is copied if any filter accepts it.
         let mut columns = Vec::from_iter(
-            found.iter().filter(|own| !own[0].is_empty()).map(|own| quote_ident(&own[0])),
+            found.iter().filter(|row| !row[0].is_empty()).map(|row| quote_ident(&row[0])),
         );
         columns.dedup();
         let filters = BTreeSet::from_iter(
-            found.iter().map(|own| if own[1].is_empty() { "true" } else { &own[1] }),
+            found.iter().map(|row| if row[1].is_empty() { "true" } else { &row[1] }),
         );
-        let (columns, only) = (columns.join(", "), if kind == "p" { "" } else { "ONLY" });
+        let columns = columns.join(", ");
+        let only = if kind == "p" { "" } else { "ONLY" };
         let mut query = format!(
             "SELECT {columns} FROM {only} {} WHERE ({})",
             qualified(table),
@@ -174,10 +183,10 @@ impl Copies<'_> {
         let key = table
             .declared_key()
             .into_iter()
-            .flat_map(|own| &own.columns)
-            .map(|own| &table.columns[usize::from(own.column)].name);
+            .flat_map(|index| &index.columns)
+            .map(|key_column| &table.columns[usize::from(key_column.column)].name);
         let shared =
-            key.take_while(|name| found.iter().any(|own| own[0] == **name && own[2] == "t"));
+            key.take_while(|name| found.iter().any(|row| row[0] == **name && row[2] == "t"));
         for (at, name) in shared.enumerate() {
             query += &format!("{} {}", if at == 0 { " ORDER BY" } else { "," }, quote_ident(name));
         }

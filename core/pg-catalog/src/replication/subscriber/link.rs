@@ -42,7 +42,7 @@ pub fn session_name(subscription: &Subscription) -> String {
 
 /// Returns a list of string constants.
 pub fn literals(texts: &[String]) -> String {
-    Vec::from_iter(texts.iter().map(|own| escape_literal(own))).join(", ")
+    Vec::from_iter(texts.iter().map(|text| escape_literal(text))).join(", ")
 }
 
 /// Returns the text of an LSN.
@@ -87,7 +87,7 @@ impl Link {
     ) -> Result<Self, SqlError> {
         let mut info = ConnectionInfo::parse(&subscription.connection)?;
         let name = info.get("application_name").unwrap_or(&subscription.name).to_owned();
-        let own = [
+        let parameters = [
             ("application_name", name.as_str()),
             ("replication", if replicates { "database" } else { "off" }),
         ];
@@ -96,11 +96,11 @@ impl Link {
                 services,
                 subscription.owner,
                 info.get("dbname").unwrap_or_default(),
-                &own,
+                &parameters,
             )
             .await;
         }
-        own.iter().for_each(|(key, value)| info.set(key, value));
+        parameters.iter().for_each(|(key, value)| info.set(key, value));
         info.add_options(&EXCHANGE_SETTINGS);
         let mut link = Self { session: Box::new(RemoteSession::open(services, info)), role: None };
         in_time(services, link.finish::<0>()).await.map(|_| link)
@@ -134,9 +134,10 @@ impl Link {
         services: &Services,
         role: u32,
         database: &str,
-        own: &[(&str, &str)],
+        parameters: &[(&str, &str)],
     ) -> Result<Self, SqlError> {
-        let settings = [&EXCHANGE_SETTINGS[..], own, &[("consistency_level", "strong")]].concat();
+        let settings =
+            [&EXCHANGE_SETTINGS[..], parameters, &[("consistency_level", "strong")]].concat();
         let mut link = Self {
             session: services.opener.get().expect("the instance has set it")(
                 role, database, &settings,
@@ -163,7 +164,8 @@ impl Link {
 
     /// Waits for ReadyForQuery. Returns the first values of each row, with the empty text for NULL.
     pub(super) async fn finish<const N: usize>(&mut self) -> Result<Vec<[String; N]>, SqlError> {
-        let (mut rows, mut total) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut total = 0;
         while total < limit::UPSTREAM_BYTES_MAX {
             match self.next().await? {
                 ClientReply::ReadyForQuery(_) => return Ok(rows),
@@ -246,7 +248,8 @@ impl Link {
 ///
 /// [`CodecError`] if it has fewer.
 pub fn text_values<const N: usize>(body: &[u8]) -> Result<[String; N], CodecError> {
-    let (mut reader, mut row) = (Reader::new(body), [const { String::new() }; N]);
+    let mut reader = Reader::new(body);
+    let mut row = [const { String::new() }; N];
     reader.u16()?;
     for value in &mut row {
         let length = reader.u32()?.cast_signed().max(0);

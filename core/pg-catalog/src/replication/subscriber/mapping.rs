@@ -43,8 +43,9 @@ pub(super) struct SourceTable {
 impl SourceTable {
     /// Decodes a message Relation after its OID.
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (names, is_full, mut columns) =
-            ([string(reader)?, string(reader)?], reader.u8()? == b'f', Vec::new());
+        let names = [string(reader)?, string(reader)?];
+        let is_full = reader.u8()? == b'f';
+        let mut columns = Vec::new();
         for _ in 0..reader.u16()? {
             let is_key = reader.u8()? & 1 != 0;
             columns.push(SourceColumn { name: string(reader)?, is_key });
@@ -67,11 +68,11 @@ pub(super) struct RowChange {
 impl RowChange {
     /// Decodes a message of at least five bytes.
     pub(super) fn decode(source: Rc<SourceTable>, message: &Bytes) -> Result<Self, CodecError> {
-        let (mut own, mut reader) =
-            (Self { source, kind: message[0], old: None, new: None }, Reader::new(&message[5..]));
+        let mut change = Self { source, kind: message[0], old: None, new: None };
+        let mut reader = Reader::new(&message[5..]);
         while !reader.is_empty() {
-            let tuple =
-                if reader.u8()? == b'N' { &mut own.new } else { &mut own.old }.insert(Vec::new());
+            let tuple = if reader.u8()? == b'N' { &mut change.new } else { &mut change.old }
+                .insert(Vec::new());
             for _ in 0..reader.u16()? {
                 tuple.push(match reader.u8()? {
                     b'u' => None,
@@ -86,13 +87,16 @@ impl RowChange {
             }
         }
         let is_complete = matches!(
-            (own.kind, &own.old, &own.new),
+            (change.kind, &change.old, &change.new),
             (b'I', None, Some(_)) | (b'U', _, Some(_)) | (b'D', Some(_), None)
         );
-        let fits =
-            own.old.iter().chain(&own.new).all(|tuple| tuple.len() == own.source.columns.len());
+        let fits = change
+            .old
+            .iter()
+            .chain(&change.new)
+            .all(|tuple| tuple.len() == change.source.columns.len());
         (is_complete && fits)
-            .then_some(own)
+            .then_some(change)
             .ok_or(CodecError::Malformed("row does not match its table"))
     }
 
@@ -131,8 +135,8 @@ pub fn target_table(
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let found = catalog
         .relation(database, &[], Some(schema), name)
-        .and_then(|own| catalog.table_by_oid(own.oid()))
-        .filter(|own| own.materialized.is_none());
+        .and_then(|relation| catalog.table_by_oid(relation.oid()))
+        .filter(|table| table.materialized.is_none());
     found.cloned().ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_TABLE, format!("the published table \"{schema}.{name}\" does not exist here"))
         .hint("Create it. An existing subscription then needs ALTER SUBSCRIPTION ... REFRESH PUBLICATION."))
 }
@@ -200,34 +204,42 @@ impl TableMapping {
                 .iter()
                 .position(|column| column.is_key && column.name == table.columns[ordinal].name)
         };
-        let own = table.identity_index().or_else(|| table.declared_key().filter(|own| own.unique));
-        let (columns, is_unique): (Vec<usize>, _) = match own
-            .and_then(|index| index.columns.iter().map(|own| sent(own.column.into())).collect())
-        {
+
+        // Find rows by the local identity or primary key, if the publisher sends all its columns as key columns.
+        // Otherwise use the publisher's key.
+        let identity_index =
+            table.identity_index().or_else(|| table.declared_key().filter(|index| index.unique));
+        let (columns, is_unique): (Vec<usize>, _) = match identity_index.and_then(|index| {
+            index.columns.iter().map(|key_column| sent(key_column.column.into())).collect()
+        }) {
             Some(columns) => (columns, true),
             None => (
                 (0..source.columns.len()).filter(|at| source.columns[*at].is_key).collect(),
                 !source.is_full,
             ),
         };
+
+        // The order of changes is observable through local defaults, triggers that fire on replicas, or publications.
         let tree = Vec::from_iter(catalog.partition_tree(&table));
         let is_observed = source.columns.len()
-            < table.columns.iter().filter(|own| !own.is_computed()).count()
-            || tree.iter().any(|own| {
-                own.triggers.iter().any(|trigger| "RA".contains(trigger.mode()))
+            < table.columns.iter().filter(|column| !column.is_computed()).count()
+            || tree.iter().any(|partition| {
+                partition.triggers.iter().any(|trigger| "RA".contains(trigger.mode()))
                     || catalog
                         .publications(database)
                         .iter()
-                        .any(|publication| catalog.publishing(publication, own).is_some())
+                        .any(|publication| catalog.publishing(publication, partition).is_some())
             });
+
+        // A key needs no casts if its types have no modifiers and no further rules.
         let is_exact =
             columns.iter().filter_map(|at| table.ordinal(&source.columns[*at].name)).all(|at| {
                 table.columns[at].ty.typmod() < 0 && table.columns[at].rules == Default::default()
             });
         let has_further_keys = tree
             .iter()
-            .flat_map(|own| &own.indexes)
-            .any(|own| own.unique && !own.primary || !own.options.operators.is_empty());
+            .flat_map(|partition| &partition.indexes)
+            .any(|index| index.unique && !index.primary || !index.options.operators.is_empty());
         Self {
             table,
             source,
@@ -269,10 +281,10 @@ impl TableMapping {
             )
             .hint("Use REPLICA IDENTITY FULL there, and write the row again.")
         };
-        let (key, before) = (
-            if *kind == b'I' { &[] } else { &self.identity.columns[..] },
-            old.as_ref().or(new.as_ref()).ok_or_else(omitted)?,
-        );
+
+        // An insert needs all values. An update or a delete needs a key, or the full old row.
+        let key = if *kind == b'I' { &[] } else { &self.identity.columns[..] };
+        let before = old.as_ref().or(new.as_ref()).ok_or_else(omitted)?;
         if if *kind == b'I' {
             before.contains(&None)
         } else {
@@ -280,6 +292,8 @@ impl TableMapping {
         } {
             return Err(omitted());
         }
+
+        // Write the values that were sent, except those of key columns that have not changed.
         let written = new
             .iter()
             .flatten()
@@ -287,6 +301,8 @@ impl TableMapping {
             .filter(|(at, value)| !key.contains(at) || before[*at] != **value);
         let (written, mut values): (_, Vec<_>) =
             written.filter_map(|(at, value)| Some((at, value.clone()?))).unzip();
+
+        // A NULL in the key is a part of the shape, and has no parameter.
         let mut nulls = Vec::new();
         for at in key {
             match before[*at].clone().ok_or_else(omitted)? {
@@ -320,8 +336,10 @@ impl TableMapping {
             shape.written.iter().zip(1..).map(|(at, number)| (columns[*at], format!("${number}"))),
         );
         let insert = |pairs: &[(&ColumnDescriptor, String)]| {
-            let (names, values): (Vec<_>, Vec<_>) =
-                pairs.iter().map(|(own, value)| (quote_ident(&own.name), value.as_str())).unzip();
+            let (names, values): (Vec<_>, Vec<_>) = pairs
+                .iter()
+                .map(|(column, value)| (quote_ident(&column.name), value.as_str()))
+                .unzip();
             (
                 format!(
                     "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE",
@@ -331,29 +349,40 @@ impl TableMapping {
                 values.join(", "),
             )
         };
-        let (target, found) = (without_heirs(table), self.condition(shape));
+        let target = without_heirs(table);
+        let found = self.condition(shape);
+
+        // An insert or a delete is one statement.
         if shape.kind == b'I' && written.is_empty() {
             return Ok(vec![format!("INSERT INTO {} DEFAULT VALUES", qualified(table))]);
         } else if shape.kind == b'I' {
             let all = Vec::from_iter((1..=rows * written.len()).map(|number| format!("${number}")));
-            let lists = Vec::from_iter(all.chunks(written.len()).map(|own| own.join(", ")));
+            let lists = Vec::from_iter(
+                all.chunks(written.len()).map(|row_parameters| row_parameters.join(", ")),
+            );
             return Ok(vec![format!("{} VALUES ({})", insert(&written).0, lists.join("), ("))]);
         } else if shape.kind == b'D' {
             return Ok(vec![format!("DELETE FROM {target} WHERE {found}")]);
         }
+
+        // For an update, separate the columns that are GENERATED ALWAYS from those that SET can assign.
         let assigned = |are_fixed| {
             Vec::from_iter(
                 written
                     .iter()
-                    .filter(|own| (own.0.generated == Some(Generated::Always)) == are_fixed)
-                    .map(|(own, value)| format!("{} = {value}", quote_ident(&own.name))),
+                    .filter(|assignment| {
+                        (assignment.0.generated == Some(Generated::Always)) == are_fixed
+                    })
+                    .map(|(column, value)| format!("{} = {value}", quote_ident(&column.name))),
             )
         };
-        let (mut set, kept) = (assigned(false).join(", "), assigned(true).join(" AND "));
+        let mut set = assigned(false).join(", ");
+        let kept = assigned(true).join(" AND ");
         if written.is_empty()
-            && let Some(own) = columns.iter().find(|own| own.generated != Some(Generated::Always))
+            && let Some(column) =
+                columns.iter().find(|column| column.generated != Some(Generated::Always))
         {
-            set = format!("{0} = {0}", quote_ident(&own.name)); // fires the triggers
+            set = format!("{0} = {0}", quote_ident(&column.name)); // fires the triggers
         }
         let mut all = Vec::from_iter(
             (!set.is_empty()).then(|| format!("UPDATE {target} SET {set} WHERE {found}")),
@@ -361,13 +390,16 @@ impl TableMapping {
         if !kept.is_empty() {
             // UPDATE cannot set a column that is always an identity. If its value changes, the row is inserted again.
             all.iter_mut().for_each(|update| *update += &format!(" AND {kept}"));
-            let pairs = table.columns.iter().filter(|own| !own.is_computed()).map(|own| {
-                match written.iter().find(|new| new.0.id == own.id) {
+            let pairs = table.columns.iter().filter(|column| !column.is_computed()).map(|column| {
+                match written.iter().find(|new| new.0.id == column.id) {
                     Some((_, value)) => (
-                        own,
-                        format!("CASE WHEN true THEN {value} ELSE {} END", quote_ident(&own.name)),
+                        column,
+                        format!(
+                            "CASE WHEN true THEN {value} ELSE {} END",
+                            quote_ident(&column.name)
+                        ),
                     ),
-                    None => (own, quote_ident(&own.name)),
+                    None => (column, quote_ident(&column.name)),
                 }
             });
             let (start, values) = insert(&Vec::from_iter(pairs));
@@ -386,8 +418,11 @@ impl TableMapping {
                 return format!("{name}::text IS NULL");
             }
             number += 1;
-            let cast =
-                self.casts.iter().flatten().find(|own| own[0] == self.source.columns[*at].name);
+            let cast = self
+                .casts
+                .iter()
+                .flatten()
+                .find(|named_cast| named_cast[0] == self.source.columns[*at].name);
             let found = match (is_unique, cast) {
                 (true, None) => format!("{name} = ${number}"),
                 (true, Some([_, ty])) => format!("{name} = ${number}::{ty}"),
@@ -400,7 +435,7 @@ impl TableMapping {
                 }
             };
             // A cast also shortens strings that the column would refuse.
-            match cast.map_or("", |own| &own[1]) {
+            match cast.map_or("", |cast| &cast[1]) {
                 ty if ty.starts_with("character") && ty.ends_with(')') => {
                     format!("{found} AND rtrim({name}) = rtrim(${number})")
                 }
@@ -410,8 +445,9 @@ impl TableMapping {
                 _ => found,
             }
         });
-        let all =
-            parts.reduce(|all, own| all + " AND " + &own).unwrap_or_else(|| "true".to_owned());
+        let all = parts
+            .reduce(|all, condition| all + " AND " + &condition)
+            .unwrap_or_else(|| "true".to_owned());
         if *is_unique {
             all
         } else {

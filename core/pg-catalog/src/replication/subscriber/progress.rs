@@ -86,13 +86,18 @@ pub(super) fn replaced() -> SqlError {
 
 impl SubscriptionProgress {
     /// Returns the progress with the tables of a newer definition.
-    pub fn adapted(mut self, own: &Subscription) -> Self {
+    pub fn adapted(mut self, subscription: &Subscription) -> Self {
         self.uncopied.extend(
-            own.tables.iter().filter(|table| self.revision < *table.1).map(|table| *table.0),
+            subscription
+                .tables
+                .iter()
+                .filter(|table| self.revision < *table.1)
+                .map(|table| *table.0),
         );
-        self.uncopied.retain(|oid| own.tables.get(oid).is_some_and(|revision| 0 < *revision));
-        let attempts = if self.revision == own.revision { self.attempts } else { 0 };
-        Self { oid: own.oid, revision: own.revision, attempts, ..self }
+        self.uncopied
+            .retain(|oid| subscription.tables.get(oid).is_some_and(|revision| 0 < *revision));
+        let attempts = if self.revision == subscription.revision { self.attempts } else { 0 };
+        Self { oid: subscription.oid, revision: subscription.revision, attempts, ..self }
     }
 
     /// Locks the definition and the stored progress, and replaces that. Fails with 40001 if the definition has another revision.
@@ -106,19 +111,23 @@ impl SubscriptionProgress {
             rows::find::<DatabaseDescriptor>(txn, database.key(), LockMode::Shared).await?;
         newest
             .iter()
-            .flat_map(|own| &own.subscriptions)
-            .find(|own| (own.oid, own.revision) == (self.oid, self.revision))
+            .flat_map(|newest_database| &newest_database.subscriptions)
+            .find(|subscription| {
+                (subscription.oid, subscription.revision) == (self.oid, self.revision)
+            })
             .ok_or_else(replaced)?;
         let old =
             rows::lock::<Self>(txn, self.key(), LockWait::Timeout(knob::request_timeout())).await?;
-        let new = edit(old.as_ref().map(|own| (*own.value).clone()).unwrap_or_default())
-            .ok_or_else(replaced)?;
+        let new =
+            edit(old.as_ref().map(|stored_row| (*stored_row.value).clone()).unwrap_or_default())
+                .ok_or_else(replaced)?;
         let kind = if old.is_some() {
             WriteKind::Put(new.encode())
         } else {
             WriteKind::Insert(new.encode())
         };
-        rows::write(txn, Self::TABLE, self.key(), kind, old.and_then(|own| own.seen)).await?;
+        rows::write(txn, Self::TABLE, self.key(), kind, old.and_then(|stored_row| stored_row.seen))
+            .await?;
         Ok(new)
     }
 }
@@ -148,17 +157,23 @@ pub(in crate::replication) async fn check(
     let mut alarms = Vec::new();
     for progress in all {
         match catalog.databases().find_map(|database| {
-            Some((database, database.subscriptions.iter().find(|own| own.oid == progress.oid)?))
+            Some((
+                database,
+                database
+                    .subscriptions
+                    .iter()
+                    .find(|subscription| subscription.oid == progress.oid)?,
+            ))
         }) {
-            Some((database, own))
+            Some((database, subscription))
                 if progress.error.is_some()
-                    && (own.is_enabled
-                        || own.disables_on_error
+                    && (subscription.is_enabled
+                        || subscription.disables_on_error
                         || ATTEMPTS_MAX <= progress.attempts) =>
             {
                 alarms.push(format!(
                     "subscription {} has stopped in database {}: see shardforge_subscriptions",
-                    quote_ident(&own.name),
+                    quote_ident(&subscription.name),
                     quote_ident(&database.name)
                 ))
             }
@@ -255,8 +270,10 @@ impl Worker {
             Authority { catalog, database: table.database, role }
                 .reaches(table.owner, Reach::Privileges)
         };
-        let Some(other) =
-            catalog.partition_tree(table).into_iter().find(|own| !is_trusted(own.owner))
+        let Some(other) = catalog
+            .partition_tree(table)
+            .into_iter()
+            .find(|partition| !is_trusted(partition.owner))
         else {
             return Ok(());
         };

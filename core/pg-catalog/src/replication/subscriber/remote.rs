@@ -39,30 +39,31 @@ pub(super) fn malformed(_: CodecError) -> SqlError {
 
 /// Reads a string that ends with a zero byte.
 pub(super) fn string(reader: &mut Reader<'_>) -> Result<String, CodecError> {
-    let text = reader.take(reader.rest().iter().take_while(|own| **own != 0).count())?;
+    let text = reader.take(reader.rest().iter().take_while(|byte| **byte != 0).count())?;
     reader.u8().map(|_| String::from_utf8_lossy(text).into_owned())
 }
 
 /// Decodes the body of an ErrorResponse.
 fn error_of(body: &[u8]) -> SqlError {
-    let field = |code: u8| body.split(|own| *own == 0).find_map(|own| own.strip_prefix(&[code]));
-    let text = |code| field(code).map(|own| format!("{:.1000}", String::from_utf8_lossy(own)));
+    let field =
+        |code: u8| body.split(|byte| *byte == 0).find_map(|part| part.strip_prefix(&[code]));
+    let text = |code| field(code).map(|bytes| format!("{:.1000}", String::from_utf8_lossy(bytes)));
     let state: Option<[u8; 5]> = field(b'C')
-        .filter(|own| own.iter().all(u8::is_ascii_alphanumeric))
-        .and_then(|own| own.try_into().ok());
+        .filter(|bytes| bytes.iter().all(u8::is_ascii_alphanumeric))
+        .and_then(|bytes| bytes.try_into().ok());
     // These classes would make a statement run again, or count as a failure of this cluster.
-    let state =
-        state.filter(|own| !matches!(own, [b'4', b'0', ..] | [b'5', b'7', ..] | [b'A'..=b'Z', ..]));
+    let state = state
+        .filter(|state| !matches!(state, [b'4', b'0', ..] | [b'5', b'7', ..] | [b'A'..=b'Z', ..]));
     SqlError::new(
         state.map_or(sqlstate::CONNECTION_FAILURE, SqlState),
         format!("error at the publisher: {}", text(b'M').unwrap_or_default()),
     )
-    .with(|own| (own.detail, own.hint) = (text(b'D'), text(b'H')))
+    .with(|fields| (fields.detail, fields.hint) = (text(b'D'), text(b'H')))
 }
 
 impl RemoteSession {
     pub(super) fn open(services: &Rc<Services>, info: ConnectionInfo) -> Self {
-        let mut own = Self {
+        let mut session = Self {
             services: Rc::clone(services),
             number: services.random(),
             arrival: None,
@@ -70,9 +71,9 @@ impl RemoteSession {
             surplus: 0,
             is_streaming: false,
         };
-        own.start(UpstreamCall::Open(info));
-        own.arrival = Some(own.call(UpstreamCall::Receive));
-        own
+        session.start(UpstreamCall::Open(info));
+        session.arrival = Some(session.call(UpstreamCall::Receive));
+        session
     }
 
     fn call(&self, call: UpstreamCall) -> Arrival {
@@ -107,7 +108,7 @@ impl RemoteSession {
                     let further =
                         std::iter::from_fn(|| self.held.starts_with(b"d").then(|| self.take())?);
                     ClientReply::CopyData(
-                        [body].into_iter().chain(further.map(|own| own.1)).collect(),
+                        [body].into_iter().chain(further.map(|message| message.1)).collect(),
                     )
                 }
                 (b'D', bytes) => {

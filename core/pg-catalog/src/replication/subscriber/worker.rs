@@ -24,7 +24,7 @@ fn has_work(services: &Services) -> bool {
         && services
             .catalog
             .newest()
-            .is_some_and(|all| all.databases().any(|own| !own.subscriptions.is_empty()))
+            .is_some_and(|all| all.databases().any(|database| !database.subscriptions.is_empty()))
 }
 
 /// Starts the supervisor of the workers if it is needed and not running. Call it regularly.
@@ -35,12 +35,14 @@ pub fn check_subscriptions(services: &Rc<Services>) {
 }
 
 async fn supervise(services: Rc<Services>) {
-    let (running, mut pause) = (Rc::new(RefCell::new(BTreeSet::new())), Duration::ZERO);
+    let running = Rc::new(RefCell::new(BTreeSet::new()));
+    let mut pause = Duration::ZERO;
     loop {
         services
             .clock
             .sleep(std::mem::replace(&mut pause, knob::subscription_report_every()))
             .await;
+        // Without work, end this task once all workers have ended.
         if !has_work(&services) {
             if running.borrow().is_empty() {
                 return services.is_supervising.set(false);
@@ -52,14 +54,13 @@ async fn supervise(services: Rc<Services>) {
         else {
             continue;
         };
+        // Start a worker for each enabled subscription that has none.
         for database in catalog.databases() {
-            for own in database
-                .subscriptions
-                .iter()
-                .filter(|own| own.is_enabled && running.borrow_mut().insert(own.oid))
-            {
-                let (worker, running) =
-                    (Worker::new(&services, database, own), Rc::clone(&running));
+            for subscription in database.subscriptions.iter().filter(|subscription| {
+                subscription.is_enabled && running.borrow_mut().insert(subscription.oid)
+            }) {
+                let worker = Worker::new(&services, database, subscription);
+                let running = Rc::clone(&running);
                 services.clock.spawn_detached(async move {
                     let has_panicked = worker
                         .services
@@ -83,8 +84,9 @@ impl Worker {
     /// Completes when the node does not lead any more, or the definition has changed.
     async fn outdated(&self) {
         let is_current = |all: Rc<Catalog>| {
-            all.databases().flat_map(|own| &own.subscriptions).any(|own| {
-                (own.oid, own.revision) == (self.subscription.oid, self.subscription.revision)
+            all.databases().flat_map(|database| &database.subscriptions).any(|subscription| {
+                (subscription.oid, subscription.revision)
+                    == (self.subscription.oid, self.subscription.revision)
             })
         };
         while !self.services.source.is_oracle_remote()
@@ -95,14 +97,21 @@ impl Worker {
     }
 
     async fn run(&self) -> Result<(), SqlError> {
-        let (services, own, turn) = (&self.services, &self.subscription, self.services.random());
-        let first = self.progress.take().adapted(own);
-        let take =
-            |old: SubscriptionProgress| Some(SubscriptionProgress { turn, ..old.adapted(own) });
+        let services = &self.services;
+        let subscription = &self.subscription;
+        let turn = self.services.random();
+
+        // Take over the stored progress with a new turn, so that an earlier worker can no longer change it.
+        let first = self.progress.take().adapted(subscription);
+        let take = |old: SubscriptionProgress| {
+            Some(SubscriptionProgress { turn, ..old.adapted(subscription) })
+        };
         self.progress.replace(
             slots::commit(services, async |txn| first.edit(txn, &self.database, take).await)
                 .await?,
         );
+
+        // Copy the new tables, then apply the stream until an error occurs. `kind` is 1 for an error of the copy.
         let is_exhausted = ATTEMPTS_MAX <= self.progress.borrow().attempts;
         let (kind, error) = if is_exhausted {
             (0, exhausted())
@@ -120,6 +129,8 @@ impl Worker {
         // After a change of the leader, the previous worker may still have the slot.
         let is_transient = !error.is_raised
             && ["40", "57", "55006"].iter().any(|class| error.state.as_str().starts_with(class));
+
+        // Store the failure. A transient error is reported only after repeated failures.
         let is_reported = 3 < failures || !is_transient;
         let record = |mut old: SubscriptionProgress| {
             (old.failed_at, old.failures) =
@@ -131,10 +142,12 @@ impl Worker {
             (old.turn == turn).then_some(old)
         };
         slots::commit(services, async |txn| first.edit(txn, &self.database, record).await).await?;
-        if is_exhausted || !is_transient && own.disables_on_error {
-            Link::inside(services, own.owner, &self.database.name, &[])
+
+        // Disable the subscription, or pause before the supervisor starts the next worker.
+        if is_exhausted || !is_transient && subscription.disables_on_error {
+            Link::inside(services, subscription.owner, &self.database.name, &[])
                 .await?
-                .query(format!("ALTER SUBSCRIPTION {} DISABLE", quote_ident(&own.name)))
+                .query(format!("ALTER SUBSCRIPTION {} DISABLE", quote_ident(&subscription.name)))
                 .await?;
         } else if is_reported {
             services.clock.sleep(knob::subscription_retry_pause()).await;

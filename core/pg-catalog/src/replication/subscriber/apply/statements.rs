@@ -43,6 +43,7 @@ impl Applier<'_> {
         shape: ChangeShape,
         mut new: PendingChange,
     ) -> Result<(), SqlError> {
+        // A change that cannot be combined is sent at once, after all held ones.
         let combination = self.mappings[&oid]
             .combination(&shape)
             .filter(|_| !self.is_repeated() && new.bytes < knob::apply_window_bytes());
@@ -50,13 +51,17 @@ impl Applier<'_> {
             self.release_all().await?;
             return self.send(oid, &shape, &mut [new]).await;
         };
-        if self.held.get(&oid).is_some_and(|own| own.shape != shape) {
+
+        // The held changes of a table all have one shape.
+        if self.held.get(&oid).is_some_and(|held| held.shape != shape) {
             self.release(oid).await?;
         }
         (self.held_bytes, self.has_held) = (self.held_bytes + new.bytes, true);
         let HeldChanges { changes, positions, .. } = self.held.entry(oid).or_insert_with(|| {
             HeldChanges { shape, changes: Vec::new(), positions: BTreeMap::new() }
         });
+
+        // Hold the change. An update replaces the held update of the same key.
         let at = match combination {
             Combination::LastOfKey(start) => {
                 *positions.entry(new.values[start..].to_vec()).or_insert(changes.len())
@@ -110,16 +115,20 @@ impl Applier<'_> {
         shape: &ChangeShape,
         changes: &mut [PendingChange],
     ) -> Result<(), SqlError> {
+        // Limit the number of prepared statements by dropping all of them.
         if knob::apply_statements_max() <= self.prepared {
             self.flush().await?;
             self.local.query("DEALLOCATE ALL").await?;
-            self.mappings.values_mut().for_each(|own| own.statements = Default::default());
+            self.mappings.values_mut().for_each(|mapping| mapping.statements = Default::default());
             self.prepared = 0;
         }
         let mapping = self.mappings.get_mut(&oid).expect("the table has a mapping");
-        let values = Vec::from_iter(changes.iter_mut().flat_map(|own| own.values.drain(..)));
-        let (first, form) = (&changes[0], usize::from(1 < changes.len()));
+        let values = Vec::from_iter(changes.iter_mut().flat_map(|change| change.values.drain(..)));
+        let first = &changes[0];
+        let form = usize::from(1 < changes.len());
         self.local.act_as(mapping.table.owner, self.worker.subscription.runs_as_owner);
+
+        // Prepare the statements on the first use of a shape.
         if !mapping.statements[form].contains_key(shape) {
             let texts =
                 mapping.texts(shape, changes.len()).map_err(|error| first.change.located(error))?;
@@ -135,6 +144,8 @@ impl Applier<'_> {
                 });
             }
         }
+
+        // Execute them without waiting for the results, until the window is full.
         let names = &mapping.statements[form][shape];
         for name in names {
             self.local.execute(name.clone(), &values);
@@ -144,7 +155,7 @@ impl Applier<'_> {
                 if names.len() == 1 { first.count } else { 0 },
             ));
         }
-        self.sent_bytes += changes.iter().map(|own| own.bytes).sum::<usize>();
+        self.sent_bytes += changes.iter().map(|change| change.bytes).sum::<usize>();
         if knob::apply_window_bytes() <= self.sent_bytes {
             self.flush().await?;
         }
@@ -152,8 +163,11 @@ impl Applier<'_> {
     }
 
     pub(super) async fn read_casts(&mut self, oid: u32) -> Result<(), SqlError> {
-        let Some(table) =
-            self.mappings.get(&oid).filter(|own| own.casts.is_none()).map(|own| own.table.oid)
+        let Some(table) = self
+            .mappings
+            .get(&oid)
+            .filter(|mapping| mapping.casts.is_none())
+            .map(|mapping| mapping.table.oid)
         else {
             return Ok(());
         };
@@ -163,7 +177,7 @@ impl Applier<'_> {
             FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = {table} AND 0 <= greatest(atttypmod, typtypmod)"
         );
         let casts = self.local.rows(query).await?;
-        self.mappings.entry(oid).and_modify(|own| own.casts = Some(casts));
+        self.mappings.entry(oid).and_modify(|mapping| mapping.casts = Some(casts));
         Ok(())
     }
 
@@ -215,7 +229,7 @@ impl Applier<'_> {
                         .sent
                         .front()
                         .iter()
-                        .fold(error, |error, own| own.0.located(error)));
+                        .fold(error, |error, sent_change| sent_change.0.located(error)));
                 }
             }
         }

@@ -19,6 +19,8 @@ const RESPONSES: &str = "ResultSet Column Row Error Progress BatchResponse Trans
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
+
+    // Store the descriptors of the public API, and a second set with the bulk protocol and without comments.
     std::fs::write(
         out.join("database.bin"),
         protox::compile([PUBLIC], ["proto"])?.encode_to_vec(),
@@ -29,6 +31,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut config = tonic_prost_build::Config::new();
     // `Bytes` shares the received buffer, so messages are not copied.
     config.bytes(["."]).btree_map(["."]).enable_type_names();
+
+    // Derive serde's traits for the messages that the HTTP API uses.
     for (names, attribute) in [
         (REQUESTS, "#[derive(serde::Deserialize)] #[serde(default, deny_unknown_fields)]"),
         (RESPONSES, "#[derive(serde::Serialize)]"),
@@ -50,6 +54,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             "#[serde(skip_serializing_if = \"Option::is_none\")]",
         );
     }
+
+    // Generate the messages and the services.
     tonic_prost_build::configure()
         .compile_fds_with_config(protox::compile(FILES, ["proto"])?, config)?;
     Ok(())

@@ -59,13 +59,17 @@ impl SessionThreads {
         let CellSettings { count, direct_max } = settings;
         let mut all = Self { mailboxes: Mailboxes::new(count), ..Self::default() };
         all.entrances.direct_max = direct_max;
+
+        // Cell 0 is the storage cell, which needs no thread here.
         for id in (1..count).map(CellId) {
             let (queue, arrivals) = mpsc::unbounded_channel();
             all.entrances.queues.push(queue);
-            let (mailboxes, end, running) =
-                (all.mailboxes.of(id), all.end.clone(), all.end.subscribe());
+            let mailboxes = all.mailboxes.of(id);
+            let end = all.end.clone();
+            let running = all.end.subscribe();
             let metrics = Metrics { busy: metrics.sessions_busy.clone(), ..metrics.clone() };
             let failed = end.clone();
+            // Each cell is created on its own thread. It has no log, no stores and no peers.
             let work = move || {
                 let core = SessionCell::new(id, count, seed, clock.now());
                 let cell = Cell::new(
@@ -81,6 +85,7 @@ impl SessionThreads {
                     Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
                 runtime.map(|runtime| runtime.block_on(run(driver, arrivals, &end)))
             };
+            // An error or a panic of one cell halts the whole node.
             let serve = move || {
                 let outcome = catch_unwind(AssertUnwindSafe(work));
                 if let Err(error) = outcome.unwrap_or_else(|_| Err(io::Error::other("a panic"))) {
@@ -117,7 +122,7 @@ impl SessionThreads {
 
 async fn ended(end: &watch::Sender<Option<HaltReason>>) -> HaltReason {
     let mut end = end.subscribe();
-    let reason = end.wait_for(Option::is_some).await.ok().and_then(|own| own.clone());
+    let reason = end.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
     reason.expect("the caller has a sender")
 }
 

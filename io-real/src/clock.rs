@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn clocks_go_forward_and_the_wall_clock_is_in_this_century() {
         let clock = BootClock::default();
-        let (first, second) = (clock.now(), clock.now());
+        let first = clock.now();
+        let second = clock.now();
         assert!(first.mono <= second.mono);
         assert!(FIRST_MOMENT <= first.mono, "earlier than the first moment");
         assert!(1_700_000_000_000_000 < first.wall.0);

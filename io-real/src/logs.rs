@@ -19,15 +19,14 @@ const QUIET: &str = "sqlparser=off,openraft=error,openraft::raft::raft_inner=off
 pub fn start(level: &str, structured: bool) {
     let (filter, handle) = reload::Layer::new(filter(level).unwrap_or_default());
     let _ = FILTER.set(handle);
-    let (registry, lines) = (
-        Registry::default().with(filter).with(
-            tracing_subscriber::fmt::layer()
-                .json()
-                .flatten_event(true)
-                .with_writer(EventWriter::default()),
-        ),
-        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false),
+    let registry = Registry::default().with(filter).with(
+        tracing_subscriber::fmt::layer()
+            .json()
+            .flatten_event(true)
+            .with_writer(EventWriter::default()),
     );
+    let lines =
+        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
     let _ = if structured {
         registry.with(lines.json().flatten_event(true)).try_init()
     } else {

@@ -153,7 +153,8 @@ where
     if let Some(mirrors) = setting.mirrors {
         tokio::task::spawn_local(mirror(mirrors, Rc::clone(&driver), setting.stop.clone()));
     }
-    let (cells, stop) = (std::mem::take(&mut setting.cells.entrances), setting.stop.clone());
+    let cells = std::mem::take(&mut setting.cells.entrances);
+    let stop = setting.stop.clone();
     let clients = pgwire::serve(ports.sql, Rc::clone(&node_handle), setting.admission, cells, stop);
     tokio::task::spawn_local(clients);
     tokio::task::spawn_local(announce(node_handle.serving(), on_serving));

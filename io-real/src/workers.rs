@@ -70,10 +70,8 @@ impl PieceFile {
                 self.file.insert(file)
             }
         };
-        let (start, sealed) = (
-            self.ends.last().copied().unwrap_or(0),
-            space.key.seal(&format!("{number}/{}", self.ends.len()), piece)?,
-        );
+        let start = self.ends.last().copied().unwrap_or(0);
+        let sealed = space.key.seal(&format!("{number}/{}", self.ends.len()), piece)?;
         file.write_all_at(&sealed, start)?;
         self.ends.push(start + sealed.len() as u64);
         Ok(Bytes::new())
@@ -185,6 +183,8 @@ impl WorkerPool {
             }
             WorkerRequest::Remove(number) => self.files.remove(number),
         };
+
+        // Run the request on a worker thread, which reports the result as a storage event.
         let job = move || match (request, file) {
             (WorkerRequest::Compute(job), _) => {
                 job.run();

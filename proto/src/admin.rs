@@ -74,7 +74,8 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
             command(Command::SplitShard(wire::SplitShard { shard_id: shard.0, border }))
         }
         OperatorRequest::MergeShards(MergeShards([first, second])) => {
-            let (first_shard_id, second_shard_id) = (first.0, second.0);
+            let first_shard_id = first.0;
+            let second_shard_id = second.0;
             command(Command::MergeShards(wire::MergeShards { first_shard_id, second_shard_id }))
         }
         _ => return Err(local_only()), // only the node's own process may send the others
@@ -87,13 +88,14 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
 ///
 /// 08P01 for a number outside of its range, and for a command that is missing or needs a role.
 pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
+    // Some calls have a message of their own. The others are variants of one command message.
     let command = match call {
-        Call::Init(it) => {
-            let timeout = Duration::from_millis(it.timeout_ms);
-            let cluster_id = if it.cluster_id.is_empty() {
+        Call::Init(request) => {
+            let timeout = Duration::from_millis(request.timeout_ms);
+            let cluster_id = if request.cluster_id.is_empty() {
                 Default::default()
             } else {
-                cluster_id(&it.cluster_id)?
+                cluster_id(&request.cluster_id)?
             };
             return Ok(Init { timeout, cluster_id, superuser: None }.into());
         }
@@ -104,30 +106,34 @@ pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
                 scram::parse(&request.verifier).ok_or_else(|| invalid("invalid verifier"))?;
             return Ok(RestoreSuperuser(verifier).into());
         }
-        Call::Leave(it) => {
-            let seconds = if it.wait_seconds == 0 { LEAVE_SECONDS } else { it.wait_seconds };
+        Call::Leave(request) => {
+            let seconds =
+                if request.wait_seconds == 0 { LEAVE_SECONDS } else { request.wait_seconds };
             let timeout = Duration::from_secs(seconds.into());
-            return Ok(RemoveNode { machine: it.node_id, timeout }.into());
+            return Ok(RemoveNode { machine: request.node_id, timeout }.into());
         }
-        Call::Command(it) => it.command.ok_or_else(|| invalid("the request has no command"))?,
+        Call::Command(request) => {
+            request.command.ok_or_else(|| invalid("the request has no command"))?
+        }
     };
     Ok(match command {
         Command::Login(_) | Command::CancelQuery(_) => {
             return Err(invalid("this command needs a role: use the API port"));
         }
-        Command::SplitShard(it) => {
-            SplitShard { shard: ShardId(it.shard_id), border: it.border.map(hash).transpose()? }
-                .into()
+        Command::SplitShard(split) => SplitShard {
+            shard: ShardId(split.shard_id),
+            border: split.border.map(hash).transpose()?,
         }
-        Command::MergeShards(it) => {
-            MergeShards([it.first_shard_id, it.second_shard_id].map(ShardId)).into()
+        .into(),
+        Command::MergeShards(merge) => {
+            MergeShards([merge.first_shard_id, merge.second_shard_id].map(ShardId)).into()
         }
         // The core names the range of factors.
-        Command::SetReplicationFactor(it) => {
-            SetFactor(it.factor.try_into().unwrap_or(u8::MAX)).into()
+        Command::SetReplicationFactor(request) => {
+            SetFactor(request.factor.try_into().unwrap_or(u8::MAX)).into()
         }
-        Command::CancelRemoval(it) => CancelRemoval(it.node_id).into(),
-        Command::FinalizeUpgrade(it) => Finalize { without: it.without }.into(),
+        Command::CancelRemoval(request) => CancelRemoval(request.node_id).into(),
+        Command::FinalizeUpgrade(request) => Finalize { without: request.without }.into(),
     })
 }
 
@@ -154,7 +160,7 @@ pub fn event_to_wire(call: &Call, event: OperatorEvent) -> Result<Event, SqlErro
             Event::Init(v1::InitResponse { cluster_id, password_file, sql_address })
         }
         OperatorEvent::GetStatus(Answer(answer)) => {
-            let with_settings = matches!(call, Call::Status(it) if it.include_settings);
+            let with_settings = matches!(call, Call::Status(request) if request.include_settings);
             Event::Status(status::to_wire(answer?, with_settings))
         }
         OperatorEvent::ReserveNumber(Answer(answer)) => Event::ReservedNumber(answer?),
@@ -162,7 +168,8 @@ pub fn event_to_wire(call: &Call, event: OperatorEvent) -> Result<Event, SqlErro
             Event::RestoreSuperuser(v1::RestoreSuperuserResponse { changes: answer? })
         }
         OperatorEvent::RemoveNode(Progress(RemovalProgress { total, left, obstacle })) => {
-            let (total, left) = (total as u64, left as u64);
+            let total = total as u64;
+            let left = left as u64;
             Event::LeaveProgress(v1::LeaveProgress { total, left, obstacle })
         }
         OperatorEvent::RemoveNode(Answer(answer)) => {
@@ -195,7 +202,8 @@ fn resized(new_shards: Vec<u32>, whole: ShardId, parts: [(ShardId, HashRange); 2
         first_hash: hashes.first.into(),
         last_hash: hashes.last.into(),
     });
-    let (whole_shard, parts) = (whole.0, parts.into());
+    let whole_shard = whole.0;
+    let parts = parts.into();
     Event::Command(AdminCommandResponse { new_shards, whole_shard, parts, ..Default::default() })
 }
 
@@ -208,41 +216,50 @@ pub fn event_from_wire(request: &OperatorRequest, event: Event) -> Result<Operat
     use CallEvent::{Answer, Progress};
     use {OperatorEvent as To, OperatorRequest as Of};
     Ok(match (request, event) {
-        (Of::Init(_), Event::InitProgress(it)) => To::Init(Progress(match it.created {
-            true => InitProgress::Created,
-            false => InitProgress::Waiting(it.waiting_for),
-        })),
-        (Of::Init(_), Event::Init(it)) => To::Init(Answer(Ok(Initialised {
-            cluster_id: cluster_id(&it.cluster_id)?,
-            password_file: it.password_file,
-            sql_addr: it.sql_address,
+        (Of::Init(_), Event::InitProgress(progress)) => {
+            To::Init(Progress(match progress.created {
+                true => InitProgress::Created,
+                false => InitProgress::Waiting(progress.waiting_for),
+            }))
+        }
+        (Of::Init(_), Event::Init(response)) => To::Init(Answer(Ok(Initialised {
+            cluster_id: cluster_id(&response.cluster_id)?,
+            password_file: response.password_file,
+            sql_addr: response.sql_address,
         }))),
-        (Of::GetStatus(_), Event::Status(it)) => To::GetStatus(Answer(Ok(status::from_wire(it)?))),
-        (Of::ReserveNumber(_), Event::ReservedNumber(it)) => To::ReserveNumber(Answer(Ok(it))),
+        (Of::GetStatus(_), Event::Status(response)) => {
+            To::GetStatus(Answer(Ok(status::from_wire(response)?)))
+        }
+        (Of::ReserveNumber(_), Event::ReservedNumber(number)) => {
+            To::ReserveNumber(Answer(Ok(number)))
+        }
         (Of::RestoreSuperuser(_), Event::RestoreSuperuser(response)) => {
             To::RestoreSuperuser(Answer(Ok(response.changes)))
         }
-        (Of::RemoveNode(_), Event::LeaveProgress(it)) => {
-            let count = |count: u64| u32::try_from(count).map(|it| it as usize).map_err(invalid);
-            let (total, left) = (count(it.total)?, count(it.left)?);
-            To::RemoveNode(Progress(RemovalProgress { total, left, obstacle: it.obstacle }))
+        (Of::RemoveNode(_), Event::LeaveProgress(progress)) => {
+            let count =
+                |count: u64| u32::try_from(count).map(|count| count as usize).map_err(invalid);
+            let total = count(progress.total)?;
+            let left = count(progress.left)?;
+            To::RemoveNode(Progress(RemovalProgress { total, left, obstacle: progress.obstacle }))
         }
-        (Of::RemoveNode(_), Event::Leave(it)) => {
-            To::RemoveNode(Answer(Ok(node_id(it.node_id, it.generation)?)))
+        (Of::RemoveNode(_), Event::Leave(response)) => {
+            To::RemoveNode(Answer(Ok(node_id(response.node_id, response.generation)?)))
         }
-        (Of::CancelRemoval(_), Event::Command(it)) => {
-            To::CancelRemoval(Answer(Ok(node_id(it.node_id, it.generation)?)))
+        (Of::CancelRemoval(_), Event::Command(response)) => {
+            To::CancelRemoval(Answer(Ok(node_id(response.node_id, response.generation)?)))
         }
-        (Of::Finalize(_), Event::Command(it)) => {
-            To::Finalize(Answer(Ok(version(it.cluster_version)?)))
+        (Of::Finalize(_), Event::Command(response)) => {
+            To::Finalize(Answer(Ok(version(response.cluster_version)?)))
         }
         (Of::SetFactor(_), Event::Command(_)) => To::SetFactor(Answer(Ok(()))),
-        (Of::SplitShard(_), Event::Command(it)) => {
-            let split = Split { parent: ShardId(it.whole_shard), children: parts(&it)? };
+        (Of::SplitShard(_), Event::Command(response)) => {
+            let split =
+                Split { parent: ShardId(response.whole_shard), children: parts(&response)? };
             To::SplitShard(Answer(Ok(split)))
         }
-        (Of::MergeShards(_), Event::Command(it)) => {
-            let merge = Merge { parents: parts(&it)?, child: ShardId(it.whole_shard) };
+        (Of::MergeShards(_), Event::Command(response)) => {
+            let merge = Merge { parents: parts(&response)?, child: ShardId(response.whole_shard) };
             To::MergeShards(Answer(Ok(merge)))
         }
         _ => return Err(invalid("the answer belongs to another call")), // any other pair
@@ -250,9 +267,9 @@ pub fn event_from_wire(request: &OperatorRequest, event: Event) -> Result<Operat
 }
 
 fn parts(response: &AdminCommandResponse) -> Result<[(ShardId, HashRange); 2], SqlError> {
-    let part = |it: &v1::admin_command_response::Part| -> Result<_, SqlError> {
-        let hashes = HashRange { first: hash(it.first_hash)?, last: hash(it.last_hash)? };
-        Ok((ShardId(it.shard_id), hashes))
+    let part = |part: &v1::admin_command_response::Part| -> Result<_, SqlError> {
+        let hashes = HashRange { first: hash(part.first_hash)?, last: hash(part.last_hash)? };
+        Ok((ShardId(part.shard_id), hashes))
     };
     match &response.parts[..] {
         [low, high] => Ok([part(low)?, part(high)?]),

@@ -32,7 +32,8 @@ pub fn pgwire_frame(data: &[u8]) {
 /// Decodes the body of a call in each encoding, also after each decompression. An error must blame the caller.
 pub fn api_request(data: &[u8]) {
     const BYTES_MAX: usize = 1 << 16;
-    let plain = [Compression::Gzip, Compression::Lz4].map(|it| it.decompress(data, BYTES_MAX));
+    let plain = [Compression::Gzip, Compression::Lz4]
+        .map(|compression| compression.decompress(data, BYTES_MAX));
     assert!(plain.iter().flatten().all(|body| body.len() <= BYTES_MAX));
     for body in plain.into_iter().flatten().chain([Bytes::copy_from_slice(data)]) {
         let calls = Encoding::ALL.into_iter().flat_map(|encoding| {
@@ -57,7 +58,7 @@ pub fn api_request(data: &[u8]) {
 
 /// Decodes an operator's call, and an event of each call. An accepted one does not change if it is encoded and decoded again.
 fn operator_message(data: &[u8]) {
-    let call = v1::AdminRequest::decode(data).ok().and_then(|it| it.call);
+    let call = v1::AdminRequest::decode(data).ok().and_then(|request| request.call);
     match call.map(admin::request_from_wire) {
         Some(Ok(request)) => assert_eq!(
             admin::request_to_wire(&request).and_then(admin::request_from_wire),
@@ -66,7 +67,9 @@ fn operator_message(data: &[u8]) {
         Some(Err(error)) => assert_eq!(codes(&error).1, 400, "{error}"),
         None => {}
     }
-    let Some(event) = v1::AdminEvent::decode(data).ok().and_then(|it| it.event) else { return };
+    let Some(event) = v1::AdminEvent::decode(data).ok().and_then(|message| message.event) else {
+        return;
+    };
     let requests: [OperatorRequest; 7] = [
         Init::default().into(),
         GetStatus.into(),
@@ -96,7 +99,8 @@ fn conversation(
     if authenticated {
         decoder.authenticated();
     }
-    let (mut buffer, mut decoded) = (BytesMut::new(), Vec::new());
+    let mut buffer = BytesMut::new();
+    let mut decoded = Vec::new();
     for piece in data.chunks(piece_bytes) {
         buffer.extend_from_slice(piece);
         loop {
@@ -118,7 +122,8 @@ fn conversation(
 
 /// Splits bytes into frames of the bulk protocol, and converts the requests among them. The frames are the bytes that were taken.
 pub fn bulk_frames(data: &[u8]) {
-    let (mut held, mut again) = (bytes::BytesMut::from(data), Vec::<u8>::new());
+    let mut held = bytes::BytesMut::from(data);
+    let mut again = Vec::<u8>::new();
     while let Ok(Some((kind, payload))) = crate::bulk::take_frame(&mut held, 1 << 16) {
         again.extend(kind.head(payload.len()).iter().chain(&payload));
         let _ = v1::BulkRequest::decode(payload).map(crate::bulk::call);
@@ -153,7 +158,8 @@ pub fn peer_frame(data: &[u8]) {
 pub fn peer_stream(data: &[u8]) {
     let Some((piece_bytes, stream)) = data.split_first() else { return };
     let read = |stream: &[u8], piece_bytes: usize| {
-        let (mut received, mut frames) = (BytesMut::new(), Vec::new());
+        let mut received = BytesMut::new();
+        let mut frames = Vec::new();
         for piece in stream.chunks(piece_bytes.max(1)) {
             received.extend_from_slice(piece);
             loop {

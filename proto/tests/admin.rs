@@ -32,7 +32,8 @@ const PARTS: [(ShardId, HashRange); 2] = [
 
 /// Also runs the fuzz target on each message, and on each change of one of its bytes.
 fn survives<C: OperatorCall>(call: C, event: CallEvent<C::Progress, C::Answer>) {
-    let (request, event): (OperatorRequest, _) = (call.into(), C::pack(event));
+    let request: OperatorRequest = call.into();
+    let event = C::pack(event);
     let call = request_to_wire(&request).expect("the call has a message");
     assert_eq!(request_from_wire(call.clone()).as_ref(), Ok(&request));
     let wire = event_to_wire(&call, event.clone()).expect("the event has a message");
@@ -111,7 +112,8 @@ fn each_call_and_event_survives_its_message() {
     let init = || Init { timeout: Duration::from_millis(1_500), ..Init::default() };
     survives(init(), Progress(InitProgress::Waiting(vec!["n2:7432".into()])));
     survives(init(), Progress(InitProgress::Created));
-    let (password_file, sql_addr) = (Some("p".into()), "a:2".into());
+    let password_file = Some("p".into());
+    let sql_addr = "a:2".into();
     survives(init(), Answer(Ok(Initialised { cluster_id: ClusterId(7), password_file, sql_addr })));
     survives(GetStatus, Answer(Ok(status())));
     survives(GetStatus, Answer(Ok(ClusterStatus::default())));
@@ -130,8 +132,8 @@ fn each_call_and_event_survives_its_message() {
 
 #[test]
 fn a_refusal_ends_the_call_with_its_error() {
-    let (call, error) =
-        (request_to_wire(&SetFactor(0).into()), SqlError::new(sqlstate::OBJECT_IN_USE, "no"));
+    let call = request_to_wire(&SetFactor(0).into());
+    let error = SqlError::new(sqlstate::OBJECT_IN_USE, "no");
     let event = SetFactor::pack(Answer(Err(error.clone())));
     assert_eq!(call.and_then(|call| event_to_wire(&call, event)), Err(error));
 }

@@ -26,7 +26,8 @@ fn frame(number: u64, bytes: usize) -> PeerFrame {
 
 #[test]
 fn a_frame_is_taken_when_it_is_complete_and_an_excessive_length_at_once() {
-    let (small, large) = (frame(1, 5), frame(2, 2_000));
+    let small = frame(1, 5);
+    let large = frame(2, 2_000);
     let two = [prefixed(&to_wire(small.clone())), prefixed(&compressed(to_wire(large.clone())))];
     let two = two.concat();
     let (cut, rest) = two.split_at(two.len() - 1);

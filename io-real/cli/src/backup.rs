@@ -80,6 +80,7 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) fn run(mut self) -> Exit {
+        // Check that the flags fit the kind of backup. A continuous backup always has a slot.
         if self.extent == Extent::Continuous && self.stale {
             return fail(Exit::Usage, "a continuous backup cannot be --stale");
         } else if self.extent == Extent::Continuous {
@@ -99,14 +100,17 @@ impl Backup {
                 self.extent != Extent::Incremental,
                 self.key_file.as_deref(),
             )?;
+            // The backup of an encrypted node must be encrypted too, unless the operator waives that.
             if last_row(&client, "SHOW security.encryption_key_path").await? != [""]
                 && self.key_file.is_none()
                 && !self.unencrypted
             {
                 return Err("the node encrypts its files: use --key-file or --unencrypted".into());
             }
+            // Only the owner may access the files that are created from here on.
             rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
             let target = target.claim(transfer::cluster_of(&client).await?, self.take_over).await?;
+            // An incremental backup continues the chain of earlier backups.
             let base = if self.extent == Extent::Incremental {
                 target.chain(None).await?
             } else {
@@ -146,7 +150,7 @@ impl Backup {
             }
         }
         let manifest = match written {
-            Some(own) => target.put_manifest(&own).await.map(|()| own)?,
+            Some(manifest) => target.put_manifest(&manifest).await.map(|()| manifest)?,
             None => transfer::backup(client, target, base).await?,
         };
         report("wrote", &manifest);
@@ -182,12 +186,15 @@ impl Backup {
 
     /// Runs until a signal. Only an error of the first round ends it.
     async fn continuous(&self, client: Client, target: &Target) -> Fallible<()> {
+        // Store the first segment. An error here ends the command.
         let mut last = target.newest(&["changes"], Timestamp::MAX).await?;
         self.add_segment(&client, target, &mut last, true).await?;
         println!("shardforge follows the changes: stop it with Ctrl-C");
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
         drop(client);
+
+        // Store further segments and full backups until a signal arrives. After an error, connect again.
         let mut attempts = 0_u64;
         let follow = async || {
             attempts += 1;
@@ -207,13 +214,15 @@ impl Backup {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
+
+        // Store the last changes before the command ends.
         let end = async {
             self.add_segment(&self.cluster.connect(None).await?, target, &mut last, true).await
         };
         timeout(STOP_TIMEOUT, end)
             .await
             .map_err(|_| "the last changes were not stored: run the command again")??;
-        last.inspect(|own| println!("shardforge stopped time={}", own.time()));
+        last.inspect(|manifest| println!("shardforge stopped time={}", manifest.time()));
         eprintln!(
             "shardforge: the cluster keeps further changes for the next run, until pg_drop_replication_slot('{}')",
             self.slot.as_deref().unwrap_or_default()
@@ -235,26 +244,26 @@ impl Backup {
         };
         let mut next = since(last.as_ref()).await?;
         if next.is_none() {
-            last.iter().for_each(|own| {
+            last.iter().for_each(|manifest| {
                 eprintln!(
                     "shardforge: the cluster lacks the changes after {}, so the backup gets a gap",
-                    own.time()
+                    manifest.time()
                 )
             });
             next = since(target.newest(&["full", "incremental"], Timestamp::MAX).await?.as_ref())
                 .await?;
         }
         let stored = match next {
-            Some(own)
-                if own.rows == 0
+            Some(segment)
+                if segment.rows == 0
                     && !is_needed
-                    && own.after.is_some_and(|after| {
-                        own.at().unix_ms() < after.unix_ms() + IDLE_SEGMENT_MS
+                    && segment.after.is_some_and(|after| {
+                        segment.at().unix_ms() < after.unix_ms() + IDLE_SEGMENT_MS
                     }) =>
             {
                 return Ok(());
             }
-            Some(own) => target.put_manifest(&own).await.map(|()| own)?,
+            Some(segment) => target.put_manifest(&segment).await.map(|()| segment)?,
             None => self.once(client, target, &[]).await?,
         };
         self.confirm(client, last.insert(stored)).await
@@ -278,7 +287,7 @@ impl Backup {
 /// Returns the default slot of a target. A shared slot would leave gaps in the slower backup.
 fn slot_of(target: &str) -> String {
     let path = std::path::absolute(target).ok().filter(|_| !target.contains("://"));
-    let place = path.as_ref().map_or(target.into(), |own| own.to_string_lossy());
+    let place = path.as_ref().map_or(target.into(), |path| path.to_string_lossy());
     format!("backup_{:.8}", sha256(place.trim_end_matches('/').as_bytes()))
 }
 

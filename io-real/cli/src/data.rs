@@ -79,10 +79,13 @@ impl Check {
     pub(crate) fn run(self) -> Exit {
         perform(async {
             let client = self.cluster.connect(None).await?;
+            // Check the replicas of the cluster.
             let found: Vec<String> =
                 client.query_one("SELECT shardforge_check_replicas()", &[]).await?.try_get(0)?;
             found.iter().for_each(|problem| println!("{problem}"));
-            let (mut problems, mut tables) = (found.len(), 0);
+            let mut problems = found.len();
+            let mut tables = 0;
+            // Check each table of each database. A table that was dropped in the meantime is skipped.
             for row in
                 client.query("SELECT datname FROM pg_database WHERE NOT datistemplate", &[]).await?
             {
@@ -90,7 +93,8 @@ impl Check {
                 let client = self.cluster.connect(Some(database)).await?;
                 client.batch_execute("SET default_transaction_read_only = on").await?;
                 for table in client.query(TABLES, &[]).await? {
-                    let (oid, name): (u32, &str) = (table.try_get(0)?, table.try_get(1)?);
+                    let oid: u32 = table.try_get(0)?;
+                    let name: &str = table.try_get(1)?;
                     let found: Vec<String> = match client
                         .query_one("SELECT shardforge_check_table($1::oid)", &[&oid])
                         .await

@@ -65,23 +65,30 @@ impl OnError<'_> {
             Self::RollBack(list) => (list, true),
             Self::Stop => return Ok(client.batch_execute(statement).await?),
         };
+
+        // In a transaction block, a savepoint keeps an error from aborting the whole transaction.
         let text =
             if in_block { &format!("SAVEPOINT s; {statement} RELEASE s") } else { statement };
         let Err(error) = client.batch_execute(text).await else { return Ok(()) };
         // The state of the cluster is no reason to omit an object.
-        if error.code().is_none_or(|own| {
-            ["08", "40", "53", "57"].iter().any(|class| own.code().starts_with(class))
+        if error.code().is_none_or(|state| {
+            ["08", "40", "53", "57"].iter().any(|class| state.code().starts_with(class))
         }) {
             return Err(error.into());
         }
+
+        // Messages quote only the first words of the statement, and never its password or its options.
         let start = Vec::from_iter(
             statement
                 .split_whitespace()
-                .take_while(|own| !["PASSWORD", "OPTIONS"].contains(own))
+                .take_while(|word| !["PASSWORD", "OPTIONS"].contains(word))
                 .take(9),
         )
         .join(" ");
-        let is_role = error.as_db_error().is_some_and(|own| own.message().starts_with("role "));
+
+        // A missing owner or a missing restrictive policy would widen access, so these errors end the copy.
+        let is_role =
+            error.as_db_error().is_some_and(|db_error| db_error.message().starts_with("role "));
         if is_role && statement.contains(" OWNER TO ")
             || statement.starts_with("CREATE POLICY") && statement.contains(" AS RESTRICTIVE ")
         {
@@ -91,6 +98,8 @@ impl OnError<'_> {
             )
             .into());
         }
+
+        // Record any other error, and continue.
         list.push(format!("`{:.100}`: {}", start.replace(char::is_control, " "), sentence(&error)));
         if in_block {
             client.batch_execute("ROLLBACK TO s").await?;
@@ -107,18 +116,16 @@ pub(crate) async fn copy(
     mut created: &[[String; 2]],
     mut on_error: OnError<'_>,
 ) -> Fallible<()> {
-    let (mut shown, mut command) = (
-        source.clone(),
-        Command::new(std::env::var_os("PG_DUMP").unwrap_or_else(|| "pg_dump".into())),
-    );
+    let mut shown = source.clone();
+    let mut command = Command::new(std::env::var_os("PG_DUMP").unwrap_or_else(|| "pg_dump".into()));
     shown.set("password", "");
-    command
-        .env_clear()
-        .envs(std::env::vars_os().filter(|own| !own.0.as_encoded_bytes().starts_with(b"PG")));
+    command.env_clear().envs(
+        std::env::vars_os().filter(|variable| !variable.0.as_encoded_bytes().starts_with(b"PG")),
+    );
     command
         .env("PGUSER", "postgres")
         .env("PGOPTIONS", "-c standard_conforming_strings=on")
-        .envs(source.get("password").map(|own| ("PGPASSWORD", own)));
+        .envs(source.get("password").map(|password| ("PGPASSWORD", password)));
     command
         .args([
             "--no-password",
@@ -134,7 +141,8 @@ pub(crate) async fn copy(
         .spawn()
         .map_err(|_| "cannot run pg_dump: install PostgreSQL's client programs, or set PG_DUMP")?;
     let mut output = BufReader::new(process.stdout.take().ok_or("pg_dump has no output")?);
-    let (mut splitter, mut line) = (Splitter::default(), String::new());
+    let mut splitter = Splitter::default();
+    let mut line = String::new();
     let mut routine = String::new();
     while 0 < output.read_line(&mut line)? {
         for piece in splitter.feed(&std::mem::take(&mut line)) {
@@ -192,6 +200,7 @@ async fn load_as_owner(
     output: &mut impl BufRead,
     client: &Client,
 ) -> Fallible<()> {
+    // The name of the table ends at the first space outside of quotes.
     let mut is_quoted = false;
     let parts = statement["COPY ".len()..].split_once(|character| {
         is_quoted ^= character == '"';
@@ -205,9 +214,13 @@ async fn load_as_owner(
     );
     let [owner, owner_name, schema, name, may_insert, may_use_schema] =
         last_row(client, &query).await?;
+
+    // Give the owner the privileges that it lacks, only for the load. `after` takes them back.
     let mut target = table.to_owned();
     let mut before = String::new();
     let mut after = "RESET SESSION AUTHORIZATION;".to_owned();
+
+    // If the owner cannot use the schema, move the table to a temporary one.
     if may_use_schema != "t" {
         target = format!("{LOAD_SCHEMA}.{name}");
         before += &format!(
@@ -230,7 +243,8 @@ async fn load_as_owner(
 }
 
 async fn copy_rows(statement: &str, output: &mut impl BufRead, client: &Client) -> Fallible<()> {
-    let (mut sink, mut piece) = (pin!(client.copy_in::<_, Bytes>(statement).await?), Vec::new());
+    let mut sink = pin!(client.copy_in::<_, Bytes>(statement).await?);
+    let mut piece = Vec::new();
     loop {
         let start = piece.len();
         if output.read_until(b'\n', &mut piece)? == 0 {
@@ -256,19 +270,19 @@ pub(crate) async fn has_database(client: &Client, name: &str) -> Fallible<bool> 
 /// Completes a statement with an element of `setconfig`, if there is one. Any role can choose that text.
 pub(crate) fn with_setting(statement: &str, setting: &str) -> String {
     let Some((name, value)) = setting.split_once('=') else { return statement.to_owned() };
-    let element = |own: &str| {
-        own.trim()
+    let element = |part: &str| {
+        part.trim()
             .strip_prefix('"')
-            .and_then(|own| own.strip_suffix('"'))
-            .map_or(own.trim().to_ascii_lowercase(), |own| own.replace("\"\"", "\""))
+            .and_then(|opened| opened.strip_suffix('"'))
+            .map_or(part.trim().to_ascii_lowercase(), |unquoted| unquoted.replace("\"\"", "\""))
     };
     let mut is_quoted = false;
-    let parts = value.split(|own| {
-        is_quoted ^= own == '"';
-        own == ',' && !is_quoted
+    let parts = value.split(|character| {
+        is_quoted ^= character == '"';
+        character == ',' && !is_quoted
     });
     let values = if name == "search_path" {
-        Vec::from_iter(parts.map(|own| escape_literal(&element(own)))).join(", ")
+        Vec::from_iter(parts.map(|part| escape_literal(&element(part)))).join(", ")
     } else {
         escape_literal(value)
     };
@@ -282,20 +296,21 @@ pub(crate) async fn create_database(
     cluster: &Client,
     name: &str,
 ) -> Fallible<Vec<String>> {
-    let (new, mut problems) = (escape_literal(&quote_ident(name)), Vec::new());
-    let own = "WITH d AS (SELECT *, coalesce(to_jsonb(o) ->> 'datlocale', to_jsonb(o) ->> 'daticulocale') AS locale FROM pg_database o WHERE datname = current_database())";
+    let new = escape_literal(&quote_ident(name));
+    let mut problems = Vec::new();
+    let with_clause = "WITH d AS (SELECT *, coalesce(to_jsonb(o) ->> 'datlocale', to_jsonb(o) ->> 'daticulocale') AS locale FROM pg_database o WHERE datname = current_database())";
     if !has_database(cluster, name).await? {
-        let [statement] = last_row(source, &format!("{own} SELECT format('CREATE DATABASE %s TEMPLATE template0 CONNECTION LIMIT 0 ', {new}) || CASE datlocprovider \
+        let [statement] = last_row(source, &format!("{with_clause} SELECT format('CREATE DATABASE %s TEMPLATE template0 CONNECTION LIMIT 0 ', {new}) || CASE datlocprovider \
             WHEN 'i' THEN format('LOCALE_PROVIDER icu ICU_LOCALE %L', locale) WHEN 'b' THEN format('LOCALE %L', 'C.UTF-8') \
             ELSE format('LC_COLLATE %L LC_CTYPE %L', datcollate, datctype) END FROM d")).await?;
         cluster.batch_execute(&statement).await?;
     }
     let queries = format!(
-        "{own} SELECT format('REVOKE ALL ON DATABASE %s FROM PUBLIC', {new}) FROM d WHERE datacl IS NOT NULL; \
-        {own} SELECT format('COMMENT ON DATABASE %s IS %L', {new}, c) FROM d, shobj_description(d.oid, 'pg_database') c WHERE c IS NOT NULL; \
-        {own} SELECT format('GRANT %s ON DATABASE %s TO %s%s', privilege_type, {new}, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, \
+        "{with_clause} SELECT format('REVOKE ALL ON DATABASE %s FROM PUBLIC', {new}) FROM d WHERE datacl IS NOT NULL; \
+        {with_clause} SELECT format('COMMENT ON DATABASE %s IS %L', {new}, c) FROM d, shobj_description(d.oid, 'pg_database') c WHERE c IS NOT NULL; \
+        {with_clause} SELECT format('GRANT %s ON DATABASE %s TO %s%s', privilege_type, {new}, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, \
             CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) FROM d, aclexplode(datacl); \
-        {own} SELECT format('ALTER %sDATABASE %s', 'ROLE ' || nullif(setrole, 0)::regrole || ' IN ', {new}), s FROM d JOIN pg_db_role_setting ON setdatabase = d.oid, unnest(setconfig) s"
+        {with_clause} SELECT format('ALTER %sDATABASE %s', 'ROLE ' || nullif(setrole, 0)::regrole || ' IN ', {new}), s FROM d JOIN pg_db_role_setting ON setdatabase = d.oid, unnest(setconfig) s"
     );
     for [statement, setting] in texts(source, &queries).await? {
         OnError::List(&mut problems).run(cluster, &with_setting(&statement, &setting)).await?;

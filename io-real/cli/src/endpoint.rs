@@ -132,11 +132,11 @@ impl Endpoint {
         let failed = |reason: &dyn ToString| self.unanswered(address, &reason.to_string());
         let files = self.files();
         let settings = files.as_ref().map(tls_settings).transpose().map_err(unusable)?;
-        let stream = Tcp(None).connect(address.to_owned()).await.map_err(|it| failed(&it))?;
+        let stream = Tcp(None).connect(address.to_owned()).await.map_err(|error| failed(&error))?;
         sockopt::set_socket_keepalive(&stream, true)
             .and_then(|()| sockopt::set_tcp_keepidle(&stream, KEEP_ALIVE))
             .and_then(|()| sockopt::set_tcp_keepintvl(&stream, KEEP_ALIVE))
-            .map_err(|it| failed(&it))?;
+            .map_err(|error| failed(&error))?;
         let (Some(files), Some(mut settings)) = (files, settings) else {
             return Ok(Box::new(stream));
         };
@@ -144,12 +144,13 @@ impl Endpoint {
             // The role's certificate names its cluster, so the node's cluster is checked too.
             let tls = Tls::load(files).map_err(unusable)?;
             let secured = tls.connect(Box::new(stream), address, SQL_PROTOCOL).await;
-            return Ok(Box::new(secured.map_err(|it| failed(&it))?.0));
+            return Ok(Box::new(secured.map_err(|error| failed(&error))?.0));
         }
         settings.alpn_protocols = vec![SQL_PROTOCOL.to_vec()];
-        let name = ServerName::try_from(host_of(address).to_owned()).map_err(|it| failed(&it))?;
+        let name =
+            ServerName::try_from(host_of(address).to_owned()).map_err(|error| failed(&error))?;
         let secured = TlsConnector::from(Arc::new(settings)).connect(name, stream).await;
-        Ok(Box::new(secured.map_err(|it| failed(&it))?))
+        Ok(Box::new(secured.map_err(|error| failed(&error))?))
     }
 
     fn unanswered(&self, address: &str, reason: &str) -> LoginError {
@@ -158,7 +159,9 @@ impl Endpoint {
     }
 
     fn refused(&self, address: &str, error: &tokio_postgres::Error) -> LoginError {
-        let (user, advice, reason) = (self.user(), &self.advice, causes(error));
+        let user = self.user();
+        let advice = &self.advice;
+        let reason = causes(error);
         let (sentence, obstacle) = match error.as_db_error() {
             Some(error) => {
                 let code = error.code().code();
@@ -181,12 +184,14 @@ impl Endpoint {
         first: usize,
         log_in: impl AsyncFn(&Config, Box<dyn Socket>) -> Result<T, tokio_postgres::Error>,
     ) -> Result<(T, usize), LoginError> {
-        let (count, mut config) = (self.addresses.len(), self.config.clone());
+        let count = self.addresses.len();
+        let mut config = self.config.clone();
         config.ssl_mode(SslMode::Disable).user(self.user()).dbname(self.database());
         let usual = if count == 1 { LOGIN_TIMEOUT } else { LOGIN_TIMEOUT / 2 };
         let limit = config.get_connect_timeout().copied().unwrap_or(usual);
         // The reason that a node gives is more useful than the silence of another one.
-        let (mut sentence, refusal) = (String::new(), OnceCell::new());
+        let mut sentence = String::new();
+        let refusal = OnceCell::new();
         for at in (first..first + count).map(|at| at % count) {
             let address = &self.addresses[at];
             let attempt = timeout(limit, async {
@@ -231,7 +236,9 @@ impl Endpoint {
         self.database().clone_into(&mut config.options.database);
         match self.files() {
             Some(files) => Ok(config.with_tls(tls_settings(&files)?)),
-            None if password.is_empty() || self.addresses.iter().all(|it| is_loopback(it)) => {
+            None if password.is_empty()
+                || self.addresses.iter().all(|address| is_loopback(address)) =>
+            {
                 Ok(config)
             }
             None => Err("a password for another machine needs TLS: add --certs DIR, \

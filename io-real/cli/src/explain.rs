@@ -152,9 +152,11 @@ pub(crate) fn sentence(error: &(dyn Error + 'static)) -> String {
         error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>())
     };
     let text = match session.map(|error| (error.as_db_error(), is_lost(error))) {
-        Some((Some(it), _)) => {
-            of_statement(it.code().code(), it.message(), [it.detail(), it.hint()])
-        }
+        Some((Some(db_error), _)) => of_statement(
+            db_error.code().code(),
+            db_error.message(),
+            [db_error.detail(), db_error.hint()],
+        ),
         Some((None, true)) => "the connection to the node was lost before the command ended: \
                                look at `shardforge status`, and run the command again"
             .to_owned(),
@@ -196,17 +198,23 @@ impl Callee {
     /// Returns the sentence for a failed call. `check` is the next step if the call may have changed something.
     pub(crate) async fn sentence(&self, error: &ClientError, check: Option<&str>) -> String {
         let Self { port, address, has_tls, advice } = self;
+
+        // An SQL error is an answer of the node, so it needs no diagnosis of the connection.
         let (reason, check) = match error {
-            ClientError::Sql(it) if it.code.starts_with("28") || it.code == "3D000" => {
-                return refusal(&it.code, &it.message, advice);
+            ClientError::Sql(sql_error)
+                if sql_error.code.starts_with("28") || sql_error.code == "3D000" =>
+            {
+                return refusal(&sql_error.code, &sql_error.message, advice);
             }
-            ClientError::Sql(it) => {
-                let more = [it.detail.as_deref(), it.hint.as_deref()];
-                return of_statement(&it.code, &it.message, more);
+            ClientError::Sql(sql_error) => {
+                let more = [sql_error.detail.as_deref(), sql_error.hint.as_deref()];
+                return of_statement(&sql_error.code, &sql_error.message, more);
             }
             ClientError::Unavailable(reason) => (reason, None),
             ClientError::OutcomeUnknown(reason) => (reason, check),
         };
+
+        // Check whether the address is that of the SQL port by mistake.
         if is_sql_port(address).await {
             let (name, usual, flag) = port.described();
             return format!(
@@ -215,7 +223,8 @@ impl Callee {
         }
         // The node's own texts describe its state. Those of libraries describe the connection.
         let lower = reason.to_lowercase();
-        let is_listed = REASONS.iter().flat_map(|(parts, _)| *parts).any(|it| reason.contains(it));
+        let is_listed =
+            REASONS.iter().flat_map(|(parts, _)| *parts).any(|part| reason.contains(part));
         let is_transport = is_listed
             || lower.trim_end().ends_with(':')
             || lower.is_empty()
@@ -233,7 +242,8 @@ impl Callee {
 
 async fn is_sql_port(address: &str) -> bool {
     let probe = async {
-        let (mut stream, mut answer) = (TcpStream::connect(address).await?, [0; 2]);
+        let mut stream = TcpStream::connect(address).await?;
+        let mut answer = [0; 2];
         stream.write_all(&SSL_REQUEST).await?;
         let count = stream.read(&mut answer).await?;
         io::Result::Ok(matches!(&answer[..count], b"S" | b"N"))

@@ -59,19 +59,20 @@ impl Export {
     fn export(&self, format: FileFormat, api: &Api<'_>) -> Fallible<String> {
         let name = self.file.display();
         let existing = fs::symlink_metadata(&self.file).ok();
-        if existing.as_ref().is_some_and(|it| !it.is_file()) {
+        if existing.as_ref().is_some_and(|metadata| !metadata.is_file()) {
             return Err(format!(
                 "cannot replace {name}: it is no regular file; choose another path"
             )
             .into());
         }
-        let (sql, csv) = (self.sql(api)?, format == FileFormat::Csv);
+        let sql = self.sql(api)?;
+        let csv = format == FileFormat::Csv;
         let mut partial = self.file.clone().into_os_string();
         partial.push(format!(".{}.partial", std::process::id()));
         let file = File::create_new(&partial)
             .map_err(|error| format!("cannot write {name}: {error}; choose another path"))?;
         let complete = || -> Fallible<u64> {
-            existing.map_or(Ok(()), |it| file.set_permissions(it.permissions()))?;
+            existing.map_or(Ok(()), |metadata| file.set_permissions(metadata.permissions()))?;
             let mut source = api.call(v1::BulkRequest { sql, csv, ..Default::default() })?;
             write(&mut source, format, &file)?;
             let rows = source.exported()?;
@@ -86,12 +87,13 @@ impl Export {
 
     fn sql(&self, api: &Api<'_>) -> Fallible<String> {
         let Some(table) = &self.table else { return Ok(self.query.clone().unwrap_or_default()) };
-        let (sql, parameters) = (with_catalog_names(QUERY_OF_TABLE), vec![table.as_str().into()]);
+        let sql = with_catalog_names(QUERY_OF_TABLE);
+        let parameters = vec![table.as_str().into()];
         let answer = api.call(v1::BulkRequest { sql, parameters, ..Default::default() })?;
         let batch = StreamReader::try_new(answer, None)?.next().transpose()?;
         let text = batch
             .as_ref()
-            .and_then(|it| it.columns().first()?.as_string_opt::<i32>()?.iter().next()?);
+            .and_then(|batch| batch.columns().first()?.as_string_opt::<i32>()?.iter().next()?);
         Ok(text.ok_or("the node has not described the table")?.to_owned())
     }
 }
@@ -99,8 +101,9 @@ impl Export {
 fn write(source: &mut Transfer<'_>, format: FileFormat, file: &File) -> Fallible<()> {
     let mut out = BufWriter::with_capacity(1 << 20, file);
     let bar = progress(None, matches!(format, FileFormat::Parquet | FileFormat::Arrow))?;
-    let counted =
-        |batch: Result<RecordBatch, ArrowError>| batch.inspect(|it| bar.inc(it.num_rows() as u64));
+    let counted = |batch: Result<RecordBatch, ArrowError>| {
+        batch.inspect(|batch| bar.inc(batch.num_rows() as u64))
+    };
     match format {
         FileFormat::Csv | FileFormat::Arrows => _ = io::copy(&mut bar.wrap_read(source), &mut out)?,
         FileFormat::Arrow => {
@@ -137,16 +140,21 @@ fn write_parquet(
 /// Replaces intervals by their text. Those of Parquet have neither a sign nor microseconds.
 fn without_intervals(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let zone = Zone::utc();
-    let text = |it: IntervalMonthDayNano| {
-        let interval =
-            Interval { months: it.months, days: it.days, micros: it.nanoseconds / 1_000 };
+    let text = |arrow_interval: IntervalMonthDayNano| {
+        let interval = Interval {
+            months: arrow_interval.months,
+            days: arrow_interval.days,
+            micros: arrow_interval.nanoseconds / 1_000,
+        };
         Datum::Interval(interval).to_brief_text(&DataType::Interval, &RenderOptions::new(&zone))
     };
-    let (mut fields, mut arrays) = (batch.schema().fields().to_vec(), batch.columns().to_vec());
+    let mut fields = batch.schema().fields().to_vec();
+    let mut arrays = batch.columns().to_vec();
     for (field, array) in fields.iter_mut().zip(&mut arrays) {
         if let Some(intervals) = array.as_primitive_opt::<IntervalMonthDayNanoType>() {
-            *array = Arc::new(StringArray::from_iter(intervals.iter().map(|it| it.map(text))))
-                as ArrayRef;
+            *array = Arc::new(StringArray::from_iter(
+                intervals.iter().map(|interval| interval.map(text)),
+            )) as ArrayRef;
             *field = Arc::new((**field).clone().with_data_type(arrow_schema::DataType::Utf8));
         }
     }

@@ -65,8 +65,12 @@ impl Import {
         let damaged = |error: &dyn std::fmt::Display| {
             cannot_read(path, if error.to_string().contains(NO_END) { NO_END } else { DAMAGED })
         };
-        let bytes = Some(file.metadata()?).filter(|it| it.is_file()).map(|it| it.len());
+        let bytes = Some(file.metadata()?)
+            .filter(|metadata| metadata.is_file())
+            .map(|metadata| metadata.len());
         let bar = progress(bytes, format == FileFormat::Parquet)?;
+
+        // Open the file as Arrow batches. A CSV file has none, and its bytes are sent unchanged.
         let batches = batches(file, format, &bar).map_err(|error| damaged(&error))?;
         let request = v1::BulkRequest {
             table: table.clone(),
@@ -77,6 +81,7 @@ impl Import {
         let mut load = api.call(request)?;
         let mut out = BufWriter::with_capacity(BATCH_BYTES, &mut load);
         if let Some(batches) = batches {
+            // Send the batches without the index columns that pandas adds.
             let schema = batches.schema();
             let is_kept = |at: &usize| !schema.field(*at).name().starts_with(PANDAS_INDEX);
             let kept = Vec::from_iter((0..schema.fields().len()).filter(is_kept));
@@ -91,6 +96,8 @@ impl Import {
         } else {
             io::copy(&mut bar.wrap_read(file), &mut out)?;
         }
+
+        // The rows are committed only after all of them are sent.
         out.flush()?;
         drop(out);
         Ok(format!("imported {} rows into {table}", load.commit()?))
@@ -136,7 +143,8 @@ impl Read for NoEnd {
 
 /// Writes a batch in parts. Each level of the recursion halves the rows at least.
 fn send(writer: &mut StreamWriter<impl Write>, batch: &RecordBatch) -> Result<(), ArrowError> {
-    let (rows, bytes) = (batch.num_rows(), batch.columns().iter().map(size_bytes).sum::<usize>());
+    let rows = batch.num_rows();
+    let bytes = batch.columns().iter().map(size_bytes).sum::<usize>();
     if rows <= 1 || bytes <= BATCH_BYTES {
         let arrays = batch.columns().iter().map(compacted).collect();
         return writer.write(&RecordBatch::try_new(batch.schema(), arrays)?);

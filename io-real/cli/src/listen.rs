@@ -70,7 +70,8 @@ impl Addresses {
 
     /// Returns the lines that show the user of a new node how to connect. `password` is the superuser's file.
     pub(crate) fn welcome(&self, data: &Path, password: &Path) -> String {
-        let (data, password) = (data.display(), password.display().to_string());
+        let data = data.display();
+        let password = password.display().to_string();
         let console = self.api.map(|api| format!("\n  console   http://{api}/console/"));
         format!(
             "\nThe password of the role postgres is in {password}. To connect:\n  shell     shardforge sql --data {data}\n  psql      {}{}\n",

@@ -98,7 +98,10 @@ impl RunningNode {
     /// Whether an address is the node's SQL or API port.
     pub(crate) fn has(&self, address: &str) -> bool {
         let numeric = address.replace("localhost:", "127.0.0.1:");
-        self.api.iter().chain([&self.sql]).any(|own| *own == numeric || own == address)
+        self.api
+            .iter()
+            .chain([&self.sql])
+            .any(|own_address| *own_address == numeric || own_address == address)
     }
 
     /// Whether a client needs TLS at one of the node's addresses.

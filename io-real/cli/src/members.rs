@@ -26,7 +26,10 @@ pub(crate) fn resolve(settings: &mut Settings, is_single: bool) -> Result<(), &'
             use_hosts(settings)?;
         }
     }
-    let is_initial = settings.peer_addr.as_ref().is_some_and(|own| settings.join.contains(own));
+    let is_initial = settings
+        .peer_addr
+        .as_ref()
+        .is_some_and(|peer_address| settings.join.contains(peer_address));
     if settings.node.is_none() && is_initial {
         Err("the first nodes of a cluster require --node-id")
     } else {
@@ -38,11 +41,11 @@ pub(crate) fn resolve(settings: &mut Settings, is_single: bool) -> Result<(), &'
 fn use_hosts(settings: &mut Settings) -> Result<(), &'static str> {
     let for_peers = |address: &String| format!("{}:{PEER_PORT}", parts(address).0);
     let listed = settings.node.and_then(|node| settings.join.get(node as usize - 1));
-    let own = listed
+    let own_address = listed
         .or(settings.advertise_addr.as_ref())
         .ok_or("a node that is not among the members needs cluster.advertise_address")?;
     (settings.peer_addr, settings.peer_bind) =
-        (Some(for_peers(own)), Some(for_peers(&settings.sql_addr)));
+        (Some(for_peers(own_address)), Some(for_peers(&settings.sql_addr)));
     settings.join = settings.join.iter().map(for_peers).collect();
     Ok(())
 }

@@ -38,6 +38,8 @@ pub(crate) fn reserve(settings: &Settings) -> Result<u32, Exit> {
     let refuse = |exit, why: &dyn std::fmt::Display| {
         fail(exit, format!("cannot get a number for this node: {why}"))
     };
+
+    // With TLS, load the operator's certificate.
     let certs = settings.security.certificate_directory.clone();
     if settings.security.tls_enabled && certs.is_none() {
         return Err(refuse(
@@ -50,7 +52,9 @@ pub(crate) fn reserve(settings: &Settings) -> Result<u32, Exit> {
         certs.map(|folder| Tls::load(TlsFiles::of(&folder, OPERATOR))).transpose().map(Tcp);
     let network =
         network.map_err(|error| refuse(Exit::Usage, &format!("{error}; use --node-id")))?;
-    let (mut is_reported, members, has_tls) = (false, settings.join.join(","), network.0.is_some());
+    let mut is_reported = false;
+    let members = settings.join.join(",");
+    let has_tls = network.0.is_some();
     let for_join = |sentence: String| sentence.replace("--peer-addr", "--join");
     // A number whose answer is lost only stays unused.
     let attempt = |_: Duration, last: Option<&ClientError>| {
@@ -61,6 +65,8 @@ pub(crate) fn reserve(settings: &Settings) -> Result<u32, Exit> {
         }
         (ReserveNumber, CALL_TIMEOUT)
     };
+
+    // Ask the members until one answers.
     let client = operator(network, &settings.join);
     match block_on(client.call_with_retry(PATIENCE, attempt, |never| match never {}))? {
         Ok(number) if number < 1 << 24 => Ok(number),

@@ -57,6 +57,7 @@ async fn drive(
     settings: &Settings,
     work: impl AsyncFnOnce(&dyn NodeHandle) -> Exit,
 ) -> Result<Exit, Failure> {
+    // Open the data directory, its log and its stores.
     let node = DataDirectory::owner(&settings.data).map(NodeId::machine).ok_or_else(|| {
         Failure(
             Exit::DataDirectory,
@@ -65,20 +66,25 @@ async fn drive(
     })?;
     let directory = DataDirectory::open(&settings.data, node)?;
     let (files, image, keys) = read_disk(&directory, settings)?;
-    let (metrics, clock, (completions, mut completed)) =
-        (Metrics::default(), BootClock::default(), Completions::channel());
+    let metrics = Metrics::default();
+    let clock = BootClock::default();
+    let (completions, mut completed) = Completions::channel();
     let reports = completions.clone();
     let log = LogSync::start(files, metrics.log.clone(), move |report| {
         reports.send(log_input(report))
     })
     .map_err(|error| Failure(Exit::Error, format!("cannot start the log thread: {error}")))?;
     let stores = open_stores(&directory, settings, keys, &completions)?;
+
+    // Assemble the node in offline mode.
     let config =
         CoreConfig { is_offline: true, version_max: settings.version_max, ..CoreConfig::default() };
     let core = Node::new(node, config, seed(), clock.now());
     let links = Links::new(Tcp(None), Arc::new(Identity::new(node)), completions, metrics.clone());
     let cell = Cell::new(core, Box::new(clock), stores, log, Box::new(links), metrics.clone());
     let driver = Driver::new(cell, metrics);
+
+    // Drive the node until `work` ends or the node halts.
     tokio::select! {
         biased;
         reason = driver.run(Input::Booted(image), &mut completed) => Ok(exit_of(Ok(reason))),

@@ -89,7 +89,9 @@ impl Reach {
         }
         let settings = config::load(&Places::of_process(None), Layer::default());
         Ok(settings
-            .map_err(|it| format!("{it}; correct that, or use --data DIR or --url URL"))?
+            .map_err(|complaint| {
+                format!("{complaint}; correct that, or use --data DIR or --url URL")
+            })?
             .data)
     }
 
@@ -99,9 +101,10 @@ impl Reach {
             None => {
                 let data = self.data()?;
                 let node = RunningNode::find(&data)?;
-                let own = node.trust.clone().filter(|_| node.needs_tls(&node.sql));
-                let trust = self.certs.clone().map(Trust::of).or(own);
-                let (addresses, advice) = (vec![node.sql.clone()], String::new());
+                let node_trust = node.trust.clone().filter(|_| node.needs_tls(&node.sql));
+                let trust = self.certs.clone().map(Trust::of).or(node_trust);
+                let addresses = vec![node.sql.clone()];
+                let advice = String::new();
                 let endpoint = Endpoint { addresses, config: Config::new(), trust, advice };
                 (Route { endpoint, port: Port::Sql, local: Some(node) }, Some(data))
             }
@@ -130,8 +133,8 @@ impl Reach {
         if is_plain && self.certs.is_some() {
             return Err("the URL turns TLS off: change it, or leave out --certs".into());
         }
-        let own = local.as_ref().filter(|node| wants_tls || node.needs_tls(&addresses[0]));
-        let trust = self.trust().or_else(|| own?.trust.clone()).filter(|_| !is_plain);
+        let tls_node = local.as_ref().filter(|node| wants_tls || node.needs_tls(&addresses[0]));
+        let trust = self.trust().or_else(|| tls_node?.trust.clone()).filter(|_| !is_plain);
         if wants_tls && trust.is_none() {
             return Err("TLS needs the cluster's authority: add --certs DIR with its ca.crt".into());
         }
@@ -165,8 +168,8 @@ impl Reach {
                 let off = "this command needs the API port, which is turned off or was in use at the start: \
                            restart the node with --api-addr 127.0.0.1:0";
                 let address = node.api.clone().ok_or(off)?;
-                let own = node.trust.clone().filter(|_| node.needs_tls(&address));
-                endpoint.trust = endpoint.trust.or(own);
+                let node_trust = node.trust.clone().filter(|_| node.needs_tls(&address));
+                endpoint.trust = endpoint.trust.or(node_trust);
                 address
             }
             (Port::Sql | Port::Peer, _) => configured_api(&endpoint).await?,
@@ -253,7 +256,8 @@ async fn configured_api(endpoint: &Endpoint) -> Fallible<String> {
         Some((_, port)) => Ok(format!("{host}:{port}")),
         None => {
             let scheme = if endpoint.trust.is_some() { "https" } else { "http" };
-            let (user, database) = (endpoint.user(), endpoint.database());
+            let user = endpoint.user();
+            let database = endpoint.database();
             Err(format!(
                 "this command needs the API port, and network.api_address of {sql} is not set, or hidden from {user}: \
                  use --data DIR, or --url {scheme}://{user}@{host}:8432/{database} with that port"
@@ -290,7 +294,8 @@ impl Target {
         }
         let node = RunningNode::find(&self.reach.data()?)?;
         let trust = self.reach.certs.clone().map(Trust::of).or(node.trust);
-        let is_usable = trust.as_ref().is_none_or(|it| it.files(OPERATOR).certificate.exists());
+        let is_usable =
+            trust.as_ref().is_none_or(|trust| trust.files(OPERATOR).certificate.exists());
         Ok(node.peer.filter(|_| is_usable).map(|address| (address, trust)))
     }
 

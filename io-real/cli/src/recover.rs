@@ -61,16 +61,20 @@ impl RecoverCommand {
     }
 
     async fn perform(&self, node_handle: &dyn NodeHandle) -> Result<(), String> {
-        let own = *ask(node_handle, TakeInventory).await?;
+        let own_inventory = *ask(node_handle, TakeInventory).await?;
         let (Self::Plan(left) | Self::Apply { left, .. }) = self else {
-            println!("{}", serde_json::to_string(&own).map_err(|error| error.to_string())?);
+            println!(
+                "{}",
+                serde_json::to_string(&own_inventory).map_err(|error| error.to_string())?
+            );
             return Ok(());
         };
         let mut all =
             left.inventories.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
-        let (node, cluster) = (own.node, own.cluster);
+        let node = own_inventory.node;
+        let cluster = own_inventory.cluster;
         if all.is_empty() {
-            all.push(own);
+            all.push(own_inventory);
         }
         let plan = SalvagePlan::of(&all)?;
         let Some(listed) = all.iter().find(|listed| listed.node == node) else {

@@ -57,9 +57,9 @@ impl Verify {
             }
             target.chain(None).await?;
             let (intervals, problems) = target.intervals().await?;
-            intervals
-                .iter()
-                .for_each(|own| println!("shardforge verified from={} to={}", own[0], own[1]));
+            intervals.iter().for_each(|interval| {
+                println!("shardforge verified from={} to={}", interval[0], interval[1])
+            });
             Ok(problems.iter().fold(Exit::Ok, |_, problem| fail(Exit::Error, problem)))
         })
     }
@@ -87,8 +87,10 @@ pub(crate) struct Restore {
 }
 
 fn unix_ms(text: &str) -> Result<u64, &'static str> {
-    let ms =
-        text.parse::<jiff::Timestamp>().ok().and_then(|own| own.as_millisecond().try_into().ok());
+    let ms = text
+        .parse::<jiff::Timestamp>()
+        .ok()
+        .and_then(|timestamp| timestamp.as_millisecond().try_into().ok());
     ms.filter(|ms| *ms < 1 << 45)
         .ok_or("write a time with its zone, such as '2027-01-02 03:04:05+00'")
 }
@@ -149,8 +151,8 @@ impl Restore {
         target: &Target,
         point: &Point,
     ) -> Fallible<Vec<String>> {
-        let (cluster, name) =
-            (self.cluster.connect(None).await?, self.new_name.as_deref().unwrap_or(database));
+        let cluster = self.cluster.connect(None).await?;
+        let name = self.new_name.as_deref().unwrap_or(database);
         let [limit] = last_row(
             &cluster,
             &format!(
@@ -189,6 +191,8 @@ impl Restore {
     ) -> Fallible<Vec<String>> {
         let client =
             dump::with_settings(self.cluster.connect(self.database.as_deref()).await?).await?;
+
+        // Resolve the name of the table, and check that the name for the restored table is free.
         let parse = format!(
             "SELECT current_database(), coalesce(p[cardinality(p) - 1], 'public'), p[cardinality(p)] FROM parse_ident({}) p",
             escape_literal(table)
@@ -206,6 +210,8 @@ impl Restore {
         } else if last_row(&client, &find(name)).await? != [""] {
             return Err(format!("{schema}.{name} exists: choose another name with --as").into());
         }
+
+        // Restore the backup into a temporary node.
         let (scratch, old) = self.load(&database, Some(&old_name), target, point).await?;
         let [oid, kind] = last_row(&old, &find(&old_name)).await?;
         if kind != "r" && kind != "p" {
@@ -215,21 +221,29 @@ impl Restore {
             )
             .into());
         }
+
+        // There, detach the table from its parents and give it its new name.
         let mut links = detach(&old, &oid).await?;
         if name != old_name {
             // Its parents would show the rows twice.
             links.clear();
             rename(&old, &oid, [&old_name, name]).await?;
         }
+
+        // Copy the definitions and the rows to the cluster in one transaction.
         let mut parts = texts::<2>(&old, &PARTS.replace("{}", &oid)).await?;
         parts.retain(|[_, kind]| kind == "TABLE" || kind == "SEQUENCE");
         let tables = Vec::from_iter(
-            parts.iter().filter(|own| own[1] == "TABLE").map(|own| format!("--table={}", own[0])),
+            parts
+                .iter()
+                .filter(|part| part[1] == "TABLE")
+                .map(|part| format!("--table={}", part[0])),
         );
         let flags = |sections: &[&'static str]| {
             Vec::from_iter(tables.iter().map(String::as_str).chain(sections.iter().copied()))
         };
-        let (source, mut problems) = (scratch.info(&database)?, Vec::new());
+        let source = scratch.info(&database)?;
+        let mut problems = Vec::new();
         client.batch_execute("BEGIN ISOLATION LEVEL READ COMMITTED").await?;
         dump::copy(
             &source,
@@ -248,6 +262,8 @@ impl Restore {
             OnError::RollBack(&mut problems),
         )
         .await?;
+
+        // Attach the table to its parents again.
         for [statement, parent, owner] in links {
             // The owner of a parent can read the rows.
             let query = format!(

@@ -25,10 +25,10 @@ pub(crate) struct Scratch {
 impl Scratch {
     /// Starts a node, which encrypts its files if there are keys. Call it on the main thread.
     pub(crate) async fn start(keys: Option<&Path>) -> Fallible<Self> {
-        let (folder, mut settings) = (
-            Folder::create("node")?,
-            "storage.disk_warn_percent = 98\nstorage.disk_full_percent = 99\n".to_owned(),
-        );
+        // Write the configuration into a temporary folder.
+        let folder = Folder::create("node")?;
+        let mut settings =
+            "storage.disk_warn_percent = 98\nstorage.disk_full_percent = 99\n".to_owned();
         if let Some(path) = keys {
             settings += &format!(
                 "security.encryption_key_path = {}\n",
@@ -41,6 +41,8 @@ impl Scratch {
             .mode(0o600)
             .open(folder.path().join("shardforge.toml"))?
             .write_all(settings.as_bytes())?;
+
+        // Run this program as a single node on a free port, with its output in a file.
         let log = File::create(folder.path().join("log"))?;
         let process = Command::new(std::env::current_exe()?)
             .args([
@@ -58,12 +60,13 @@ impl Scratch {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
-        let (mut own, began) = (Self { process, folder }, Instant::now());
+
+        // Wait until the log reports that the node is ready.
+        let mut scratch = Self { process, folder };
+        let began = Instant::now();
         loop {
-            let (has_ended, log) = (
-                own.process.try_wait()?.is_some(),
-                std::fs::read_to_string(own.folder.path().join("log"))?,
-            );
+            let has_ended = scratch.process.try_wait()?.is_some();
+            let log = std::fs::read_to_string(scratch.folder.path().join("log"))?;
             if has_ended || START_TIMEOUT < began.elapsed() {
                 return Err(format!(
                     "a temporary node does not start: {}",
@@ -71,7 +74,7 @@ impl Scratch {
                 )
                 .into());
             } else if log.contains("shardforge ready ") {
-                return Ok(own);
+                return Ok(scratch);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

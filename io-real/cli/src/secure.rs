@@ -125,6 +125,8 @@ pub(crate) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
     let may_differ = wanted.certificate_directory.is_none() && has_peers;
     let folder = certificate_folder(settings);
     let usual = TlsFiles::of(&folder, &identity);
+
+    // Create a missing certificate, but no new authority if peers or clients depend on another one.
     if wanted.certificate_path.is_none() && !usual.certificate.exists() {
         if may_differ && !usual.authority.exists() {
             return Err(
@@ -137,13 +139,13 @@ pub(crate) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
                 format!("{} of this node's cluster is missing", usual.authority.display()).into()
             );
         }
-        let own = security_directory(&settings.data).join("certificates/ca.crt");
-        if own.exists() && !usual.authority.exists() {
+        let own_authority = security_directory(&settings.data).join("certificates/ca.crt");
+        if own_authority.exists() && !usual.authority.exists() {
             return Err(format!(
                 "{0} has no certificates, and clients trust {1}: check --certs, or create a new authority with \
                  `shardforge cert init --certs {0}`",
                 folder.display(),
-                own.display()
+                own_authority.display()
             )
             .into());
         }
@@ -162,10 +164,14 @@ pub(crate) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
         cipher_suites: wanted.cipher_suites,
         client_auth: wanted.client_auth_required,
     })?;
+
+    // A node with a peer address needs a certificate with its own identity.
     if settings.peer_addr.is_some() && tls.identity() != identity {
         return Err(format!("the certificate needs the URI shardforge://CLUSTER/{identity}").into());
     }
     tls.deny(&wanted.denied_identities);
+
+    // Leave a marker, so that a later start can detect that the authority is missing.
     std::fs::write(security_directory(&settings.data).join(USED_TLS), "")?;
     Ok(Some(tls))
 }

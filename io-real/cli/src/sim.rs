@@ -77,7 +77,8 @@ fn node_count(text: &str) -> Result<u32, &'static str> {
 }
 
 fn read(path: &Path) -> Result<Source, String> {
-    let (name, mut bytes) = (path.display().to_string(), Vec::new());
+    let name = path.display().to_string();
+    let mut bytes = Vec::new();
     let read =
         fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     let count = read.map_err(|error| unreadable(path, &error))?;
@@ -163,16 +164,21 @@ impl Sim {
     }
 
     fn simulate(&self) -> Result<Exit, String> {
+        // Check the folder of the page before the simulation takes its time.
         let folder = self.html.as_deref().and_then(Path::parent);
         if let Some(folder) = folder.filter(|folder| !Path::new(".").join(folder).is_dir()) {
             return Err(format!("the folder {} does not exist; create it", folder.display()));
         }
-        let (named, application) = (self.named()?, self.application()?);
+        let named = self.named()?;
+        let application = self.application()?;
         let base = if named.is_some() || application.is_some() { Run::plain } else { Run::of };
-        let (nodes, recording) = (self.nodes, self.html.is_some());
+        let nodes = self.nodes;
+        let recording = self.html.is_some();
         let mut run =
             Run { named, application, nodes, recording, ..base(self.seed, Depth::Everything) };
         run.extras = self.extras.as_deref().and_then(Extras::parse).unwrap_or(run.extras);
+
+        // Run the seeds until one fails. Only the last run gets a full report and a page.
         for done in 1..=self.seeds {
             let seed = self.seed.wrapping_add(u64::from(done - 1));
             let shown = self.show(&Run { seed, ..run.clone() })?;
@@ -184,7 +190,8 @@ impl Sim {
             if let Some(path) = self.html.as_ref().filter(|_| is_last)
                 && let Err(error) = fs::write(path, shown.html())
             {
-                let (path, kind) = (path.display(), error.kind());
+                let path = path.display();
+                let kind = error.kind();
                 return Ok(fail(
                     Exit::Error,
                     format!("cannot write {path}: {kind}; choose another file"),

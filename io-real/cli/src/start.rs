@@ -76,12 +76,16 @@ pub(crate) fn run(mut flags: Start) -> Exit {
     if flags.insecure {
         tracing::warn!("INSECURE: clients connect without a password and without TLS (--insecure)");
     }
+
+    // A node without a number gets one from the cluster.
     if settings.node.is_none() {
         match number::reserve(&settings) {
             Ok(number) => settings.node = Some(number),
             Err(exit) => return exit,
         }
     }
+
+    // Run the node on a thread of its own, whose stack has a defined size.
     let cell = std::thread::Builder::new()
         .name("cell-0".into())
         .stack_size(stack::THREAD_BYTES)
@@ -122,6 +126,7 @@ fn places(flags: &Start) -> Places {
 
 /// Reads and checks the configuration, before any file or listener is opened.
 fn configure(flags: &Start) -> Result<Settings, Refused> {
+    // The flags form the layer that overrides all other sources.
     let mut layer = Layer::default();
     for (flag, key, value) in [
         ("--node-id", "cluster.node_id", &flags.node_id),
@@ -144,6 +149,8 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
         layer.set_list("--join", "cluster.cluster_members", &flags.join)?;
     }
     let mut settings = config::load(&places(flags), layer)?;
+
+    // Derive the members, and check the keys that depend on each other.
     members::resolve(&mut settings, flags.single_node).map_err(Refused::Usage)?;
     check_addresses(&settings, flags.insecure)?;
     let security = &settings.security;
@@ -251,6 +258,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     let new_password = password_file.filter(|_| image.segments.is_empty());
     let welcome = new_password.map(|file| addresses.welcome(&settings.data, &file));
 
+    // Start the log thread and open the stores. Both report through the queue of completions.
     let (completions, completed) = Completions::channel();
     let configured =
         watch_surroundings(flags, settings, &completions, &metrics, tls.clone(), audit.clone())
@@ -263,11 +271,13 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         Mirrors { data: settings.data.clone(), is_encrypted: keys.is_some(), keys: configured };
     let stores = open_stores(&directory, settings, keys, &completions)?;
 
+    // Start the session cells and assemble the node.
     let clock = BootClock::default();
     let config = core_config(flags, settings, &addresses, superuser);
     let cells = SessionThreads::start(settings.cells, clock, seed(), &metrics)
         .map_err(|error| Failure(Exit::Error, format!("cannot start a session cell: {error}")))?;
-    let (core, boot) = (Node::new(node, config, seed(), clock.now()), Input::Booted(image));
+    let core = Node::new(node, config, seed(), clock.now());
+    let boot = Input::Booted(image);
     let parts = Parts { node: core, stores, log, clock: Box::new(clock), boot, metrics };
     let (stop, stopped) = watch::channel(false);
     let setting = Setting {
@@ -288,6 +298,8 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         quic,
         cells,
     };
+
+    // Serve until the node halts or a signal stops it.
     tokio::task::spawn_local(signals(stop));
     let on_serving = Box::new(announcer(addresses, node, welcome));
     let identity = Arc::new(Identity::new(node));
@@ -505,7 +517,8 @@ fn watch_surroundings(
     tls: Option<Arc<Tls>>,
     audit: AuditLog,
 ) -> std::io::Result<watch::Receiver<Vec<ConfiguredKey>>> {
-    let (to, gauge) = (node.clone(), metrics.disk_available.clone());
+    let to = node.clone();
+    let gauge = metrics.disk_available.clone();
     let log = settings.data.join(LOG_FOLDER);
     let reserve = if flags.child_of_demo.is_some() { DEMO_RESERVE_BYTES } else { RESERVE_BYTES };
     watch_space(settings.data.clone(), reserve, move |space| {
@@ -513,8 +526,10 @@ fn watch_surroundings(
         to.send(Input::SpaceMeasured(space));
         to.send(Input::LogMeasured(list_segments(&log)));
     })?;
-    let (places, flags) = (places(flags), flags.clone());
-    let (data, key_file) = (settings.data.clone(), settings.security.encryption_key_path.clone());
+    let places = places(flags);
+    let flags = flags.clone();
+    let data = settings.data.clone();
+    let key_file = settings.security.encryption_key_path.clone();
     if let Some(tls) = tls.clone() {
         tls.watch(metrics.certificate_expiry.clone())?;
     }

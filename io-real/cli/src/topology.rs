@@ -73,8 +73,8 @@ impl NodeCommand {
                     eprintln!("{start}{progress}");
                     start = if std::io::stderr().is_terminal() { "\x1b[A\x1b[2K" } else { "" };
                 };
-                let (request, timeout) =
-                    (RemoveNode { machine: number, timeout }, timeout.saturating_add(CALL_TIMEOUT));
+                let request = RemoveNode { machine: number, timeout };
+                let timeout = timeout.saturating_add(CALL_TIMEOUT);
                 target.perform(request, timeout, report, |node| format!("removed node={node}"))
             }
             Self::Keep { number, target } => target.perform(

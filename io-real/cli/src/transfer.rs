@@ -35,7 +35,8 @@ impl Node {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let endpoint = runtime.block_on(self.reach.api(&self.login))?;
         work(&Api { config: endpoint.for_api()?, runtime: &runtime }).map_err(|error| {
-            let call = chain(&*error).find_map(|it| it.downcast_ref::<ClientError>()).cloned();
+            let call =
+                chain(&*error).find_map(|cause| cause.downcast_ref::<ClientError>()).cloned();
             let check = Some("count the rows of the table before you repeat the command");
             call.map_or(error, |call| {
                 runtime.block_on(Callee::api(&endpoint).sentence(&call, check)).into()

@@ -47,8 +47,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let manager = ConnectionManager::connect(config).await?;
     manager.execute("CREATE TABLE example_ledger (id bigint, amount int)", &[]).await?;
     println!("running; press Enter to stop");
-    let (input, ids, unknown) =
-        (thread::spawn(|| io::stdin().lines().next()), RefCell::new(0..), RefCell::new(Vec::new()));
+    let input = thread::spawn(|| io::stdin().lines().next());
+    let ids = RefCell::new(0..);
+    let unknown = RefCell::new(Vec::new());
     try_join_all((0..4).map(async |_| {
         while !input.is_finished() {
             let id = ids.borrow_mut().next().unwrap_or_default();
@@ -60,7 +61,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Ok::<_, ClientError>(())
     }))
     .await?;
-    let (count, unknown) = (ids.into_inner().start, unknown.into_inner());
+    let count = ids.into_inner().start;
+    let unknown = unknown.into_inner();
     let audit = "SELECT g FROM generate_series(0, $1::bigint - 1) g LEFT JOIN example_ledger ON id = g GROUP BY g \
                  HAVING count(id) <> 2 AND NOT (count(id) = 0 AND g = ANY ($2::bigint[]))";
     let wrong = manager

@@ -43,9 +43,10 @@ impl BulkCall {
         mut request: v1::BulkRequest,
     ) -> Result<Self, ClientError> {
         request.options.get_or_insert_with(|| config.options.clone());
-        let (login, request) = (config.authorization(), request.encode_to_vec());
-        let (first, second) =
-            (FrameKind::Login.head(login.len()), FrameKind::Request.head(request.len()));
+        let login = config.authorization();
+        let request = request.encode_to_vec();
+        let first = FrameKind::Login.head(login.len());
+        let second = FrameKind::Request.head(request.len());
         let greeting = [&MAGIC[..], &first, login.as_bytes(), &second, &request].concat();
         let mut failure = "no address is given".to_owned();
         for address in &config.addresses {
@@ -56,7 +57,8 @@ impl BulkCall {
             });
             match greeted.await.map_err(io::Error::from).flatten() {
                 Ok(socket) => {
-                    let ((read, socket), held) = (tokio::io::split(socket), BytesMut::new());
+                    let (read, socket) = tokio::io::split(socket);
+                    let held = BytesMut::new();
                     let replies =
                         Replies { socket: read, held, silence_max: config.timeout, result: None };
                     return Ok(Self { replies, socket });
@@ -106,7 +108,8 @@ impl BulkCall {
 
     /// Reads while it writes, because the node reports an error at once.
     async fn send_frame(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), ClientError> {
-        let (socket, head) = (&mut self.socket, kind.head(payload.len()));
+        let socket = &mut self.socket;
+        let head = kind.head(payload.len());
         let written = async {
             socket.write_all_buf(&mut Buf::chain(&head[..], payload)).await?;
             socket.flush().await

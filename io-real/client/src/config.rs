@@ -86,7 +86,8 @@ impl ClientConfig {
     #[must_use]
     pub fn with_tls(self, mut tls: rustls::ClientConfig) -> Self {
         tls.alpn_protocols = vec![b"h2".to_vec()];
-        let (connector, plain) = (TlsConnector::from(Arc::new(tls)), self.dialer);
+        let connector = TlsConnector::from(Arc::new(tls));
+        let plain = self.dialer;
         Self {
             dialer: Arc::new(move |address| {
                 Box::pin(secured(connector.clone(), Arc::clone(&plain), address))

@@ -80,7 +80,8 @@ impl ConnectionManager {
         F: Future<Output = Result<T, E>>,
         E: Into<ClientError>,
     {
-        let (deadline, mut failures) = (Instant::now() + self.config.timeout, 0);
+        let deadline = Instant::now() + self.config.timeout;
+        let mut failures = 0;
         loop {
             let attempt = async {
                 let pool = self.choose()?;
@@ -184,8 +185,8 @@ impl ConnectionManager {
 
     /// The load balancer: returns the less busy of two random healthy nodes.
     fn choose(&self) -> Result<Arc<ConnectionPool>, ClientError> {
-        let (pools, mut reason) =
-            (locked(&self.pools), ClientError::Unavailable("there is no address".into()));
+        let pools = locked(&self.pools);
+        let mut reason = ClientError::Unavailable("there is no address".into());
         let all = pools.values().map(|(pool, _)| pool);
         let healthy: Vec<_> =
             all.filter(|pool| pool.health().map_err(|error| reason = error).is_ok()).collect();
@@ -228,9 +229,9 @@ impl ConnectionManager {
 
 fn is_local(address: &str) -> bool {
     address.starts_with("localhost:")
-        || address
-            .parse::<std::net::SocketAddr>()
-            .is_ok_and(|it| it.ip().is_loopback() || it.ip().is_unspecified())
+        || address.parse::<std::net::SocketAddr>().is_ok_and(|socket_address| {
+            socket_address.ip().is_loopback() || socket_address.ip().is_unspecified()
+        })
 }
 
 /// The health checker of a pool.

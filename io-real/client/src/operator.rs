@@ -71,7 +71,9 @@ impl Operator {
         mut attempt: impl FnMut(Duration, Option<&ClientError>) -> (C, Duration),
         mut on_progress: impl FnMut(C::Progress),
     ) -> Result<C::Answer, ClientError> {
-        let (began, mut failures, mut last) = (Instant::now(), 0, None);
+        let began = Instant::now();
+        let mut failures = 0;
+        let mut last = None;
         loop {
             let (call, limit) = attempt(total.saturating_sub(began.elapsed()), last.as_ref());
             match self.call_at(failures, call, limit, &mut on_progress).await {
@@ -138,12 +140,17 @@ async fn relay<C: OperatorCall>(
     request: OperatorRequest,
 ) -> Result<C::Answer, ClientError> {
     let event = match request_to_wire(&request).map_err(refused)? {
-        Call::Status(it) => {
-            let answer = api.get_cluster_status(StatusRequest { cluster: Some(it) }).await?;
+        Call::Status(status_request) => {
+            let answer =
+                api.get_cluster_status(StatusRequest { cluster: Some(status_request) }).await?;
             Event::Status(answer.into_inner().cluster.unwrap_or_default())
         }
-        Call::Leave(it) => Event::Leave(api.leave_cluster(it).await?.into_inner()),
-        Call::Command(it) => Event::Command(api.execute_admin_command(it).await?.into_inner()),
+        Call::Leave(leave_request) => {
+            Event::Leave(api.leave_cluster(leave_request).await?.into_inner())
+        }
+        Call::Command(command_request) => {
+            Event::Command(api.execute_admin_command(command_request).await?.into_inner())
+        }
         Call::Init(_) | Call::ReserveNumber(_) | Call::RestoreSuperuser(_) => {
             let message = "this call needs the peer port";
             return Err(refused(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)));

@@ -57,7 +57,8 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns a connection that opens with its first call, and again after a failure. `None` if the address is malformed.
 pub(crate) fn channel(address: &str, dialer: &Dialer) -> Option<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let (dialer, address) = (Arc::clone(dialer), address.to_owned());
+    let dialer = Arc::clone(dialer);
+    let address = address.to_owned();
     let connector = tower::service_fn(move |_| dialer(address.clone()).map_ok(TokioIo::new));
     let endpoint = endpoint.connect_timeout(PROBE_TIMEOUT).keep_alive_timeout(PROBE_TIMEOUT);
     Some(endpoint.http2_keep_alive_interval(PROBE_TIMEOUT).connect_with_connector_lazy(connector))

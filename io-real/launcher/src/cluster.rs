@@ -29,7 +29,8 @@ impl Cluster {
     /// Errors of files and ports.
     pub fn new(program: &Path, directory: &Path, count: usize) -> io::Result<Self> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        let (program, directory) = (fs::canonicalize(program)?, fs::canonicalize(directory)?);
+        let program = fs::canonicalize(program)?;
+        let directory = fs::canonicalize(directory)?;
         let (_reservation, ports) = reserve_ports()?;
         let mut cluster =
             Self { nodes: Vec::new(), founders: count, ports, _reservation, temporary: None };
@@ -60,7 +61,9 @@ impl Cluster {
     pub fn free_address(&mut self) -> String {
         // A listener as the test would stay open in a child process that another thread is just starting.
         let mut addresses = self.ports.by_ref().map(|port| format!("127.0.0.1:{port}"));
-        addresses.find(|it| TcpStream::connect(it).is_err()).expect("a reserved port is free")
+        addresses
+            .find(|address| TcpStream::connect(address).is_err())
+            .expect("a reserved port is free")
     }
 
     /// Sets an environment variable of all nodes.

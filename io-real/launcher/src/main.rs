@@ -68,7 +68,10 @@ fn answer(cluster: &mut Cluster, request: &Value) -> Fallible<Value> {
         }
         (Some("found"), None) => {
             if request["certs"] == true {
-                cluster.nodes.iter_mut().for_each(|it| it.security = Security::SharedCertificates);
+                cluster
+                    .nodes
+                    .iter_mut()
+                    .for_each(|node| node.security = Security::SharedCertificates);
             }
             cluster.found();
         }

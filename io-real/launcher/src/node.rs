@@ -159,9 +159,9 @@ impl Node {
         until(|| {
             assert_eq!(self.exit_status(), None, "n{} has ended", self.id);
             let log = self.log();
-            let mut own = log.lines().filter(|line| line.ends_with(&end));
-            let sql =
-                own.find_map(|it| it.split_once("shardforge ready sql=")?.1.split(' ').next());
+            let mut own_lines = log.lines().filter(|line| line.ends_with(&end));
+            let sql = own_lines
+                .find_map(|line| line.split_once("shardforge ready sql=")?.1.split(' ').next());
             sql.inspect(|sql| self.sql = (*sql).to_owned()).is_some()
         });
     }

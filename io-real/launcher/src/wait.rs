@@ -73,7 +73,8 @@ impl Finish for Command {
     fn feed(&mut self, input: &str) -> Finished {
         self.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = self.spawn().unwrap_or_else(|error| panic!("{self:?}: {error}"));
-        let (pid, input) = (Pid::from_child(&child), input.to_owned());
+        let pid = Pid::from_child(&child);
+        let input = input.to_owned();
         let mut stdin = child.stdin.take().expect("the input is a pipe");
         let (sender, result) = mpsc::channel();
         thread::spawn(move || stdin.write_all(input.as_bytes()));
@@ -82,8 +83,8 @@ impl Finish for Command {
             let _ = kill_process(pid, Signal::KILL);
             panic!("{self:?} does not end");
         };
-        let [stdout, stderr] =
-            [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+        let [stdout, stderr] = [output.stdout, output.stderr]
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         Finished { code: output.status.code(), stdout, stderr }
     }
 }

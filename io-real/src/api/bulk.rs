@@ -39,7 +39,8 @@ const NOTICES_MAX: usize = 100;
 /// Serves a connection that begins with the first byte of [`MAGIC`].
 pub(super) async fn serve(mut caller: Caller, stream: AnyStream) -> Fallible<()> {
     let (socket, out) = tokio::io::split(stream);
-    let (mut frames, mut out) = (Frames { socket, held: BytesMut::new() }, Replies(Some(out)));
+    let mut frames = Frames { socket, held: BytesMut::new() };
+    let mut out = Replies(Some(out));
     let (kind, last) = match perform(&mut caller, &mut frames, &mut out).await {
         Ok(mut result) => {
             result.notices.truncate(NOTICES_MAX);
@@ -156,7 +157,8 @@ struct Replies(Option<WriteHalf<AnyStream>>);
 impl Replies {
     async fn send(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), SqlError> {
         let broken = || invalid("the client does not read");
-        let (mut socket, head) = (self.0.take().ok_or_else(broken)?, kind.head(payload.len()));
+        let mut socket = self.0.take().ok_or_else(broken)?;
+        let head = kind.head(payload.len());
         let written = async {
             socket.write_all_buf(&mut Buf::chain(&head[..], payload)).await?;
             socket.flush().await

@@ -41,7 +41,7 @@ pub(super) fn set(head: &Parts, has_tls: bool, value: &str, seconds: u32) -> Str
 
 /// The name has the port, so that the nodes of one host do not replace each other's cookies.
 fn name(head: &Parts) -> String {
-    let port = host(head).parse::<Authority>().ok().and_then(|it| it.port_u16());
+    let port = host(head).parse::<Authority>().ok().and_then(|authority| authority.port_u16());
     format!("shardforge_{}", port.unwrap_or(0))
 }
 
@@ -50,7 +50,7 @@ fn value<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all("cookie").into_iter();
     let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
-    pairs.find(|(own, _)| *own == name).map(|(_, value)| value)
+    pairs.find(|(cookie_name, _)| *cookie_name == name).map(|(_, value)| value)
 }
 
 fn xor(bytes: &[u8], key: &[u8]) -> Vec<u8> {

@@ -148,8 +148,8 @@ impl Caller {
             call,
             options,
         };
-        let (token, (sender, events)) =
-            (Token(self.gateway.tokens.fetch_add(1, Ordering::Relaxed)), mpsc::unbounded_channel());
+        let token = Token(self.gateway.tokens.fetch_add(1, Ordering::Relaxed));
+        let (sender, events) = mpsc::unbounded_channel();
         self.gateway.begin(Errand::Call(token, Box::new(request), sender))?;
         self.link.state().calls += 1;
         Ok(Events {
@@ -244,9 +244,10 @@ impl Caller {
         request: v1::TransactionRequest,
         style: ValueStyle,
     ) -> Result<v1::TransactionResponse, SqlError> {
-        let (statements, options) =
-            (request::statements(request.statements)?, request::new_transaction(request.options)?);
-        let (timeout, mut results) = (options.timeout, Vec::new());
+        let statements = request::statements(request.statements)?;
+        let options = request::new_transaction(request.options)?;
+        let timeout = options.timeout;
+        let mut results = Vec::new();
         let transaction_id = self.call(Ok((ApiCall::Begin, options))).await?.id;
         if !statements.is_empty() {
             let options = CallOptions {

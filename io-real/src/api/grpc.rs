@@ -46,8 +46,8 @@ pub(super) fn router(gateway: &Gateway) -> Router {
     if gateway.settings.compression.is_some() {
         database = database.send_compressed(Gzip);
     }
-    let ((reporter, health), mut serving) =
-        (tonic_health::server::health_reporter(), gateway.serving.clone());
+    let (reporter, health) = tonic_health::server::health_reporter();
+    let mut serving = gateway.serving.clone();
     serving.mark_changed();
     tokio::spawn(async move {
         while serving.changed().await.is_ok() {
@@ -112,6 +112,9 @@ async fn join(
     let node_id =
         if request.node_id == 0 { caller.operate(ReserveNumber).await? } else { request.node_id };
     let until = Instant::now() + Duration::from_secs(request.wait_seconds.into());
+
+    // Poll the topology, and send each new state of the node until it is active.
+    // Without `wait_seconds`, send only the first state.
     let states = stream::try_unfold((caller, String::new()), move |(caller, last)| async move {
         while last.is_empty()
             || (request.wait_seconds != 0 && last != NodeState::Active.to_string())
@@ -199,7 +202,9 @@ async fn command(
     let mut response = v1::AdminCommandResponse::default();
     match request.command {
         Some(Command::Login(_)) => response.login = Some(caller.log_in().await?),
-        Some(Command::CancelQuery(it)) => _ = caller.ask(ApiCall::Cancel(it.query_id)).await?,
+        Some(Command::CancelQuery(cancel)) => {
+            _ = caller.ask(ApiCall::Cancel(cancel.query_id)).await?
+        }
         command => {
             let answer = caller.relay(Call::Command(v1::AdminCommandRequest { command })).await?;
             let Event::Command(answer) = answer else { return Err(unanswered()) };
@@ -229,8 +234,8 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::LeaveClusterRequest>,
     ) -> Reply<v1::LeaveClusterResponse> {
-        answer(request, |caller, it| async move {
-            let answer = caller.relay(Call::Leave(it)).await?;
+        answer(request, |caller, message| async move {
+            let answer = caller.relay(Call::Leave(message)).await?;
             if let Event::Leave(left) = answer { Ok(left) } else { Err(unanswered()) }
         })
         .await
@@ -257,12 +262,13 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::QueryRequest>,
     ) -> Reply<Self::ExecuteQueryStream> {
-        answer(request, |caller, it| async move { rows(&caller, request::query(it)) }).await
+        answer(request, |caller, message| async move { rows(&caller, request::query(message)) })
+            .await
     }
 
     async fn execute_batch(&self, request: Request<v1::BatchRequest>) -> Reply<v1::BatchResponse> {
-        answer(request, |caller, it| async move {
-            Ok(v1::BatchResponse { results: results(&caller, request::batch(it)).await? })
+        answer(request, |caller, message| async move {
+            Ok(v1::BatchResponse { results: results(&caller, request::batch(message)).await? })
         })
         .await
     }
@@ -271,24 +277,25 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::StreamQueryRequest>,
     ) -> Reply<Self::StreamQueryStream> {
-        answer(request, |caller, it| async move { rows(&caller, request::page(it)) }).await
+        answer(request, |caller, message| async move { rows(&caller, request::page(message)) })
+            .await
     }
 
     async fn begin_transaction(
         &self,
         request: Request<v1::TransactionRequest>,
     ) -> Reply<v1::TransactionResponse> {
-        answer(request, |caller, it| async move { caller.begin(it, Typed).await }).await
+        answer(request, |caller, message| async move { caller.begin(message, Typed).await }).await
     }
 
     async fn execute_transaction(
         &self,
         request: Request<v1::TransactionRequest>,
     ) -> Reply<v1::TransactionResponse> {
-        answer(request, |caller, it| async move {
+        answer(request, |caller, message| async move {
             let call = (
-                ApiCall::Run(request::statements(it.statements)?),
-                request::new_transaction(it.options)?,
+                ApiCall::Run(request::statements(message.statements)?),
+                request::new_transaction(message.options)?,
             );
             Ok(v1::TransactionResponse {
                 transaction_id: String::new(),
@@ -302,8 +309,10 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::PrepareRequest>,
     ) -> Reply<v1::PrepareResponse> {
-        answer(request, |caller, it| async move {
-            caller.call(request::end(it.transaction_id, Ending::Prepare(it.prepared_name))).await?;
+        answer(request, |caller, message| async move {
+            caller
+                .call(request::end(message.transaction_id, Ending::Prepare(message.prepared_name)))
+                .await?;
             Ok(v1::PrepareResponse {})
         })
         .await
@@ -313,8 +322,8 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::CommitRequest>,
     ) -> Reply<v1::CommitResponse> {
-        answer(request, |caller, it| async move {
-            caller.call(request::finish(it, true)).await.map(|_| v1::CommitResponse {})
+        answer(request, |caller, message| async move {
+            caller.call(request::finish(message, true)).await.map(|_| v1::CommitResponse {})
         })
         .await
     }
@@ -323,8 +332,8 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::RollbackRequest>,
     ) -> Reply<v1::RollbackResponse> {
-        answer(request, |caller, it| async move {
-            let v1::RollbackRequest { transaction_id, prepared_name, database } = it;
+        answer(request, |caller, message| async move {
+            let v1::RollbackRequest { transaction_id, prepared_name, database } = message;
             let named = v1::CommitRequest { transaction_id, prepared_name, database };
             caller.call(request::finish(named, false)).await.map(|_| v1::RollbackResponse {})
         })
@@ -335,8 +344,8 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Reply<v1::StatusResponse> {
-        answer(request, |caller, it| async move {
-            let answer = caller.relay(Call::Status(it.cluster.unwrap_or_default())).await?;
+        answer(request, |caller, message| async move {
+            let answer = caller.relay(Call::Status(message.cluster.unwrap_or_default())).await?;
             let Event::Status(cluster) = answer else { return Err(unanswered()) };
             Ok(v1::StatusResponse { cluster: Some(cluster) })
         })
@@ -358,8 +367,8 @@ impl DatabaseService for Database {
     }
 
     async fn get_schema(&self, request: Request<v1::SchemaRequest>) -> Reply<v1::SchemaResponse> {
-        answer(request, |caller, it| async move {
-            Ok(schema::response(&caller.call(schema::call(it)).await?))
+        answer(request, |caller, message| async move {
+            Ok(schema::response(&caller.call(schema::call(message)).await?))
         })
         .await
     }
@@ -368,9 +377,9 @@ impl DatabaseService for Database {
         &self,
         request: Request<v1::UpdateSchemaRequest>,
     ) -> Reply<v1::UpdateSchemaResponse> {
-        answer(request, |caller, it| async move {
+        answer(request, |caller, message| async move {
             Ok(v1::UpdateSchemaResponse {
-                results: results(&caller, request::migration(it)).await?,
+                results: results(&caller, request::migration(message)).await?,
             })
         })
         .await

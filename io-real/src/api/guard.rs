@@ -78,20 +78,29 @@ pub(super) async fn handle(
     request: Request<Body>,
     charge: Option<Charge>,
 ) -> Response {
-    let ((mut head, body), link) = (request.into_parts(), Arc::clone(&caller.link));
+    let (mut head, body) = request.into_parts();
+    let link = Arc::clone(&caller.link);
     let is_grpc = is_grpc(&head);
+
+    // `page` is the origin of the request if the settings allow that origin.
     let page = head
         .headers
         .get("origin")
-        .filter(|page| caller.gateway.settings.origins.iter().any(|own| own == *page))
+        .filter(|page| {
+            caller.gateway.settings.origins.iter().any(|allowed_origin| allowed_origin == *page)
+        })
         .cloned();
     let path = head.uri.path();
+
+    // Streams of reflection and health need a permit of the connection.
     let is_open_stream = path.starts_with(REFLECTION_PATH) || path == HEALTH_WATCH_PATH;
     let permit = is_open_stream.then(|| link.begin_open_stream()).transpose();
     let admitted = match &permit {
         Ok(_) => admit(&mut caller, &head, page.is_some(), body).await,
         Err(error) => Err(error.clone()),
     };
+
+    // Route an admitted request. A refusal has the form of the request's protocol.
     let mut response = match admitted {
         Ok(_) if head.method == Method::OPTIONS && page.is_some() => preflight(&head.headers),
         Ok(body) => {
@@ -105,6 +114,8 @@ pub(super) async fn handle(
         Err(error) if is_grpc => status(error).into_http(),
         Err(error) => http::refusal(&head, error),
     };
+
+    // Add the headers for browsers.
     if let Some(page) = page {
         response.headers_mut().insert("access-control-allow-origin", page);
     }
@@ -222,11 +233,11 @@ fn is_own_page(caller: &Caller, head: &Parts) -> bool {
 
 fn is_own_host(caller: &Caller, host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
-    let (name, listed) =
-        (authority.host().trim_matches(['[', ']']), &caller.gateway.settings.hosts);
+    let name = authority.host().trim_matches(['[', ']']);
+    let listed = &caller.gateway.settings.hosts;
     name.parse::<IpAddr>().is_ok()
         || name == "localhost"
-        || listed.iter().any(|own| own.eq_ignore_ascii_case(name))
+        || listed.iter().any(|listed_host| listed_host.eq_ignore_ascii_case(name))
 }
 
 pub(super) fn malformed_credentials() -> SqlError {

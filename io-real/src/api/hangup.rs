@@ -40,7 +40,8 @@ impl WatchedStream {
             } else if AHEAD_BYTES_MAX <= stream.unread.len() {
                 return if stream.is_reset() { Poll::Ready(()) } else { Poll::Pending };
             }
-            let (earlier, mut piece) = (std::mem::take(&mut stream.unread), [0; PIECE_BYTES]);
+            let earlier = std::mem::take(&mut stream.unread);
+            let mut piece = [0; PIECE_BYTES];
             let mut piece = ReadBuf::new(&mut piece);
             let read = Pin::new(&mut *stream).poll_read(task, &mut piece);
             stream.unread = match piece.filled() {

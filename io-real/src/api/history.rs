@@ -89,7 +89,8 @@ impl History {
     pub(super) fn points(&self, period: Duration, now: Instant) -> Value {
         let all = locked(&self.series);
         let is_complete = |series: &&VecDeque<Arc<Sample>>| {
-            series.len() < SAMPLES_MAX || series.front().is_some_and(|it| period <= now - it.at)
+            series.len() < SAMPLES_MAX
+                || series.front().is_some_and(|oldest| period <= now - oldest.at)
         };
         let series = all.iter().find(is_complete).unwrap_or(&all[STRIDES.len() - 1]);
         let pairs = series.iter().zip(series.iter().skip(1));
@@ -124,12 +125,14 @@ impl Sample {
     fn of(text: &str, at: Instant) -> Self {
         let all = cluster::metrics(text, "shardforge_").metrics;
         let named = |name: &'static str| {
-            all.iter().filter(move |it| it.name.strip_prefix("shardforge_") == Some(name))
+            all.iter().filter(move |metric| metric.name.strip_prefix("shardforge_") == Some(name))
         };
-        let total = |name| named(name).fold(0.0, |sum, it| sum + it.value);
+        let total = |name| named(name).fold(0.0, |sum, metric| sum + metric.value);
         let buckets = |name| -> Buckets {
             let bounded = named(name);
-            bounded.filter_map(|it| Some((it.labels.get("le")?.parse().ok()?, it.value))).collect()
+            bounded
+                .filter_map(|bucket| Some((bucket.labels.get("le")?.parse().ok()?, bucket.value)))
+                .collect()
         };
         Self {
             at,
@@ -179,8 +182,8 @@ fn count(buckets: &[(f64, f64)]) -> f64 {
 fn quantile_ms(buckets: &[(f64, f64)], share: f64) -> Option<f64> {
     let rank = share * count(buckets);
     let at = buckets.iter().position(|(_, count)| 0.0 < *count && rank <= *count)?;
-    let ((low, below), (high, within)) =
-        (at.checked_sub(1).map_or((0.0, 0.0), |before| buckets[before]), buckets[at]);
+    let (low, below) = at.checked_sub(1).map_or((0.0, 0.0), |before| buckets[before]);
+    let (high, within) = buckets[at];
     let width = if high.is_finite() { high - low } else { 0.0 };
     Some(rounded(1_000.0 * (low + width * (rank - below) / (within - below))))
 }
@@ -196,7 +199,8 @@ mod tests {
 
     #[test]
     fn a_point_has_only_the_statements_between_its_samples() {
-        let (metrics, began) = (Metrics::default(), Instant::now());
+        let metrics = Metrics::default();
+        let began = Instant::now();
         metrics.statements.0.observe(30.0);
         let start = sample(&metrics, began);
         (0..98).for_each(|_| metrics.statements.0.observe(0.001));
@@ -210,7 +214,8 @@ mod tests {
 
     #[test]
     fn two_days_leave_a_bounded_history_that_covers_each_period() {
-        let (history, began) = (History::new(1), Instant::now());
+        let history = History::new(1);
+        let began = Instant::now();
         for number in 0..=86_400_u32 {
             history.add(number.into(), Sample::of("", began + SAMPLE_EVERY * number));
         }

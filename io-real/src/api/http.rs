@@ -206,7 +206,8 @@ impl Exchange {
 
     /// An error before the first event has its own status. A later one is the last message.
     async fn stream(self, checked: Checked) -> Answer {
-        let (mut events, encoding) = (self.caller.start(checked)?, self.encoding);
+        let mut events = self.caller.start(checked)?;
+        let encoding = self.encoding;
         let first = match events.next().await {
             Some(ApiEvent::Answer(Err(error))) => return Err(error.into()),
             first => first,
@@ -247,10 +248,14 @@ fn plain_failure(code: StatusCode, message: &str) -> Response {
 }
 
 pub(super) fn router() -> Router {
-    let (post, read) = (MethodFilter::POST, MethodFilter::GET);
+    let post = MethodFilter::POST;
+    let read = MethodFilter::GET;
     Router::new()
         .merge(console::router())
-        .route("/v1/login", route(post, |it| async move { it.reply(&it.caller.log_in().await?) }))
+        .route(
+            "/v1/login",
+            route(post, |exchange| async move { exchange.reply(&exchange.caller.log_in().await?) }),
+        )
         .route("/v1/session", route(post, open_session))
         .route("/v1/session", route(MethodFilter::DELETE, close_session))
         .route(QUERY_PATH, route(post, query))
@@ -264,8 +269,14 @@ pub(super) fn router() -> Router {
         .route("/v1/stream", route(post, page))
         .route("/v1/batch", route(post, batch))
         .route("/v1/transactions", route(post, begin))
-        .route("/v1/transactions/{id}/commit", route(post, |it| end(it, Ending::Commit)))
-        .route("/v1/transactions/{id}/rollback", route(post, |it| end(it, Ending::Rollback)))
+        .route(
+            "/v1/transactions/{id}/commit",
+            route(post, |exchange| end(exchange, Ending::Commit)),
+        )
+        .route(
+            "/v1/transactions/{id}/rollback",
+            route(post, |exchange| end(exchange, Ending::Rollback)),
+        )
         .route("/v1/transactions/{id}/prepare", route(post, prepare))
         .route("/v1/queries/{id}", route(MethodFilter::DELETE, cancel))
         .route("/v1/status", route(read, status))
@@ -329,6 +340,8 @@ async fn load(request: Request, encoding: Encoding) -> Answer {
     let caller: Caller =
         head.extensions.remove().ok_or_else(|| invalid("the request has no caller"))?;
     let memory = caller.identify().await?;
+
+    // The body must be an Arrow stream or CSV, without compression.
     let is_csv =
         |name: &str| [ARROW_STREAM, "text/csv"].contains(&name).then_some(name != ARROW_STREAM);
     let is_plain = matches!(header(&head.headers, "content-encoding"), "" | "identity");
@@ -339,6 +352,8 @@ async fn load(request: Request, encoding: Encoding) -> Answer {
         ));
         return Err(Failure(Some(StatusCode::UNSUPPORTED_MEDIA_TYPE), error));
     };
+
+    // Build the request of the load from the parameters of the URL.
     let mut wanted = v1::BulkRequest { csv, ..Default::default() };
     for (name, value) in query_pairs(&head.uri) {
         match name {
@@ -358,6 +373,8 @@ async fn load(request: Request, encoding: Encoding) -> Answer {
     let (ApiCall::Load(load), options) = bulk::call(wanted)? else {
         return Err(invalid("the parameter table is missing").into());
     };
+
+    // Stream the body into the table, and return the result.
     let upload = body.into_data_stream().map_err(|_| invalid("the request is incomplete"));
     let result = transfer::load(&caller, memory, load, options, upload.boxed()).await?;
     let body = encoding.encode(&result_set(result, encoding.style()), false);
@@ -407,7 +424,8 @@ async fn points(exchange: Exchange) -> Answer {
     exchange.caller.ask(ApiCall::Authorize(Clearance::Monitor, "GetHistory")).await?;
     let mut seconds = HISTORY_SECONDS;
     for (name, value) in query_pairs(&exchange.head.uri) {
-        let is_valid = |it: &u64| name == "seconds" && (1..=history::SECONDS_MAX).contains(it);
+        let is_valid =
+            |seconds: &u64| name == "seconds" && (1..=history::SECONDS_MAX).contains(seconds);
         seconds = value.parse().ok().filter(is_valid).ok_or_else(|| {
             invalid(format!("the only parameter is seconds, from 1 to {}", history::SECONDS_MAX))
         })?;
@@ -445,7 +463,8 @@ async fn tables(exchange: Exchange) -> Answer {
 /// The host in the driver's URL is not used.
 async fn neon_query(mut exchange: Exchange) -> Answer {
     exchange.caller.reserve(footprint::measure(Encoding::Json, "", &exchange.body)?).await?;
-    let ((statements, is_batch), headers) = (neon::decode(&exchange.body)?, &exchange.head.headers);
+    let (statements, is_batch) = neon::decode(&exchange.body)?;
+    let headers = &exchange.head.headers;
     let url: Uri = header(headers, NEON_URL)
         .parse()
         .map_err(|_| invalid("the header Neon-Connection-String must be a URL"))?;

@@ -56,7 +56,8 @@ pub(crate) async fn serve<L: Listener>(
 ) {
     let routers = Arc::new([http::router(), grpc::router(&gateway)]);
     let recorder = tokio::spawn(history::record(Arc::clone(&gateway)));
-    let (mut open, backlog) = (Connections::new(), Arc::<Backlog>::default());
+    let mut open = Connections::new();
+    let backlog = Arc::<Backlog>::default();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -161,7 +162,8 @@ async fn connection(
     link: Arc<Link>,
     routers: Arc<[Router; 2]>,
 ) -> Fallible<()> {
-    let (began, login_timeout) = (Instant::now(), gateway.admission.login_timeout);
+    let began = Instant::now();
+    let login_timeout = gateway.admission.login_timeout;
     let ((first, stream), origin, verified) =
         timeout(login_timeout, greet(stream, &gateway)).await??;
     let caller = Caller {
@@ -173,9 +175,13 @@ async fn connection(
         trace_parent: None,
         memory: None,
     };
+
+    // The first byte distinguishes the bulk protocol from HTTP and gRPC.
     if first == MAGIC[0] {
         return bulk::serve(caller, Box::new(Examined::new(stream, verified))).await;
     }
+
+    // Serve HTTP/1 and HTTP/2. Each request passes the guard first.
     let service = tower::service_fn(move |request: Request<_>| {
         let request = request.map(Body::new);
         let charge = caller.link.charge(|| guard::request_bytes(&request));
@@ -195,9 +201,14 @@ async fn connection(
         .keep_alive_interval(PING_EVERY)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX);
-    let (stream, service) = (WatchedStream::new(stream), TowerToHyperService::new(service));
+    let stream = WatchedStream::new(stream);
+    let service = TowerToHyperService::new(service);
     let mut served = pin!(builder.serve_connection(TokioIo::new(stream.clone()), service));
-    let (mut checks, mut closing) = (interval(Duration::from_secs(1)), None::<Instant>);
+
+    // Check the connection every second. Close it if it stalls, has not logged in in time,
+    // or its certificate is no longer valid.
+    let mut checks = interval(Duration::from_secs(1));
+    let mut closing = None::<Instant>;
     loop {
         tokio::select! {
             biased;
@@ -212,7 +223,7 @@ async fn connection(
         if is_stalled || closing.is_some_and(|since| is_late || STALL_MAX <= since.elapsed()) {
             return Err("the client is too slow".into());
         } else if closing.is_none()
-            && (is_late || verified.as_ref().is_some_and(|it| it.check().is_err()))
+            && (is_late || verified.as_ref().is_some_and(|verified| verified.check().is_err()))
         {
             served.as_mut().graceful_shutdown();
             closing = Some(Instant::now());

@@ -58,6 +58,7 @@ impl Export {
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, SqlError> {
         while self.result.is_none() {
             let events = self.events.as_mut().ok_or_else(unanswered)?;
+            // Take the next part of the result. A report of progress only flushes the rows that are buffered.
             let (mut part, is_last) = match events.next().await.ok_or_else(unanswered)? {
                 ApiEvent::Part(part) => (part, false),
                 ApiEvent::Answer(answer) => (answer?.results.pop().unwrap_or_default(), true),
@@ -66,16 +67,18 @@ impl Export {
                     return Ok(Some(flushed.transpose()?.unwrap_or_default().into()));
                 }
             };
-            let (columns, rows) = (take(&mut part.columns), take(&mut part.rows));
-            self.row_count += rows.iter().map(|it| it.ends.len()).sum::<usize>();
+            let columns = take(&mut part.columns);
+            let rows = take(&mut part.rows);
+            self.row_count += rows.iter().map(|block| block.ends.len()).sum::<usize>();
             // The tags of SHOW and EXPLAIN have no count.
             if is_last && !part.tag.contains(' ') {
                 part.tag = format!("{} {}", part.tag, self.row_count);
             }
             self.result = is_last.then_some(part);
+            // CSV rows are passed on unchanged. Other rows are converted to Arrow.
             if self.is_csv {
                 return Ok(Some(
-                    Vec::from_iter(rows.into_iter().map(|it| it.bytes)).concat().into(),
+                    Vec::from_iter(rows.into_iter().map(|block| block.bytes)).concat().into(),
                 ));
             }
             match self.convert(&columns, &rows, is_last) {
@@ -132,12 +135,17 @@ pub(super) async fn load(
         memory,
     });
     let mut pieces = Pieces { upload, arrow, ready: Bytes::new(), last: Instant::now() };
+
+    // An Arrow stream names its columns in its schema, which must arrive before the load can begin.
     if load.format == RowFormat::Binary {
         let names = timeout(gateway.admission.login_timeout, pieces.column_names()).await;
         load.columns = names.map_err(|_| invalid("the schema has not arrived in time"))??;
     }
     let mut events = caller.start(Ok((ApiCall::Load(load), options)))?;
-    let (mut wanted, mut is_ended) = (0, false);
+
+    // Read a piece of the upload only when the node has requested one.
+    let mut wanted = 0;
+    let mut is_ended = false;
     loop {
         tokio::select! {
             biased;
@@ -184,7 +192,9 @@ impl Pieces<'_> {
         let Some(arrow) = &mut self.arrow else { return Ok(Vec::new()) };
         loop {
             if let Some(schema) = arrow.reader.schema() {
-                return column_names(schema.fields().iter().map(|it| it.name().clone()).collect());
+                return column_names(
+                    schema.fields().iter().map(|field| field.name().clone()).collect(),
+                );
             }
             match self.upload.next().await {
                 Some(bytes) => arrow.push(&bytes?)?,

@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_dropped_reservation_is_released() {
-        let (budget, half) = (Arc::<UploadBudget>::default(), 16 * limit::CLIENT_MESSAGE_BYTES_MAX);
+        let budget = Arc::<UploadBudget>::default();
+        let half = 16 * limit::CLIENT_MESSAGE_BYTES_MAX;
         let [first, second] = [1, 1].map(|role| budget.open(role));
         first.grow_to(half).unwrap();
         assert!(second.grow_to(1).is_err());

@@ -93,6 +93,8 @@ impl Target {
             let age_ms = history.uptime_ms(newest.at()).saturating_sub(uptime_ms);
             manifest.at() <= newest.at() && kept <= Duration::from_millis(age_ms)
         };
+
+        // Find the newest full backup that is older than `kept`. It remains, and the backups before it can go.
         let mut base = None;
         let mut is_shared = false;
         for folder in self.folders(&["full"]).await? {
@@ -117,6 +119,8 @@ impl Target {
                 return Ok(());
             }
         }
+
+        // Verify the remaining full backup before anything is removed.
         if !old.is_empty() {
             self.verify(&[base]).await?;
         }

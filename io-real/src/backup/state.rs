@@ -51,14 +51,16 @@ impl State {
         up_to: Timestamp,
         live: Option<LiveRows>,
     ) -> Fallible<Self> {
-        let mut own = Self { inputs: Vec::new(), live, runs: None };
-        let (changes, states): (Vec<_>, _) = chain.iter().partition(|own| own.after.is_some());
-        states.into_iter().for_each(|manifest| own.add(target, manifest.clone(), Vec::new()));
-        let reads = changes
-            .into_iter()
-            .flat_map(|own| (0..own.blocks.len()).map(move |number| rows_of(target, own, number)));
-        let (mut blocks, mut rows, mut bytes) =
-            (stream::iter(reads).buffered(FILES_AT_ONCE), Vec::new(), 0);
+        let mut state = Self { inputs: Vec::new(), live, runs: None };
+        let (changes, states): (Vec<_>, _) =
+            chain.iter().partition(|manifest| manifest.after.is_some());
+        states.into_iter().for_each(|manifest| state.add(target, manifest.clone(), Vec::new()));
+        let reads = changes.into_iter().flat_map(|manifest| {
+            (0..manifest.blocks.len()).map(move |number| rows_of(target, manifest, number))
+        });
+        let mut blocks = stream::iter(reads).buffered(FILES_AT_ONCE);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while let Some(block) = blocks.try_next().await? {
             bytes += block
                 .iter()
@@ -66,13 +68,13 @@ impl State {
                 .sum::<usize>();
             rows.extend(block.into_iter().filter(|row| row.committed <= up_to));
             if RUN_BYTES <= bytes {
-                own.write_run(target, std::mem::take(&mut rows)).await?;
+                state.write_run(target, std::mem::take(&mut rows)).await?;
                 bytes = 0;
             }
         }
         DatedRow::keep_newest(&mut rows);
-        own.add(target, Manifest::default(), rows);
-        Ok(own)
+        state.add(target, Manifest::default(), rows);
+        Ok(state)
     }
 
     fn add(&mut self, target: &Target, manifest: Manifest, rows: Vec<DatedRow>) {
@@ -106,18 +108,25 @@ impl State {
                     *next += 1;
                 }
             }
-            let Some(key) =
-                self.inputs.iter().filter_map(|own| Some(&own.rows.front()?.key)).min().cloned()
+            let Some(key) = self
+                .inputs
+                .iter()
+                .filter_map(|input| Some(&input.rows.front()?.key))
+                .min()
+                .cloned()
             else {
                 return Ok(None);
             };
             let newest = self
                 .inputs
                 .iter_mut()
-                .filter_map(|own| own.rows.pop_front_if(|row| row.key == key))
+                .filter_map(|input| input.rows.pop_front_if(|row| row.key == key))
                 .max();
             if let Some(row) = newest
-                && self.live.as_mut().map_or(Ok(!row.value.is_empty()), |own| own.admit(&row))?
+                && self
+                    .live
+                    .as_mut()
+                    .map_or(Ok(!row.value.is_empty()), |live_rows| live_rows.admit(&row))?
             {
                 return Ok(Some((row.key, row.value)));
             }
@@ -155,8 +164,8 @@ impl<'a> Output<'a> {
     }
 
     async fn end_block(&mut self, uploads_max: usize) -> Fallible<()> {
-        let (number, block) =
-            (self.manifest.blocks.len() + self.uploads.len(), std::mem::take(&mut self.block).0);
+        let number = self.manifest.blocks.len() + self.uploads.len();
+        let block = std::mem::take(&mut self.block).0;
         self.uploads.push_back(tokio::spawn(self.target.clone().put_block(
             self.manifest.folder.clone(),
             number,

@@ -140,7 +140,7 @@ impl Target {
     /// Removes a backup, beginning with its manifest.
     pub(super) async fn remove(&self, folder: &str) -> Fallible<()> {
         let mut files = self.store.list_with_delimiter(Some(&folder.into())).await?.objects;
-        files.sort_by_key(|own| own.location.filename() != Some("manifest"));
+        files.sort_by_key(|file| file.location.filename() != Some("manifest"));
         for file in files {
             self.store.delete(&file.location).await?;
         }
@@ -241,7 +241,7 @@ impl Target {
         let mut folders = self.folders(&["full", "incremental"]).await?;
         folders.reverse();
         for folder in
-            folders.iter().filter(|own| name.is_none_or(|name| name_in(own) == name_in(name)))
+            folders.iter().filter(|folder| name.is_none_or(|name| name_in(folder) == name_in(name)))
         {
             if !self.has(folder).await? {
                 eprintln!("shardforge: {folder} has no manifest and is ignored");
@@ -272,7 +272,8 @@ impl Target {
 
     /// The named or the newest backup, followed by those that it continues.
     pub async fn chain(&self, name: Option<&str>) -> Fallible<Vec<Manifest>> {
-        let (mut chain, mut next) = (Vec::new(), Some(self.find(name).await?));
+        let mut chain = Vec::new();
+        let mut next = Some(self.find(name).await?);
         while let Some(folder) = next {
             if CHAIN_MAX <= chain.len() {
                 return Err(format!("{folder} has too many successors").into());

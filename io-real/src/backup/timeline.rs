@@ -32,8 +32,12 @@ impl Target {
     /// Returns the newest complete backup of some kinds up to a timestamp.
     pub async fn newest(&self, kinds: &[&str], up_to: Timestamp) -> Fallible<Option<Manifest>> {
         let last = name_of(up_to);
-        for folder in
-            self.folders(kinds).await?.iter().rev().filter(|own| name_in(own) <= last.as_str())
+        for folder in self
+            .folders(kinds)
+            .await?
+            .iter()
+            .rev()
+            .filter(|folder| name_in(folder) <= last.as_str())
         {
             if let Some(manifest) = self.complete(folder).await? {
                 return Ok(Some(manifest));
@@ -50,31 +54,37 @@ impl Target {
     ) -> Fallible<(Point, Option<String>)> {
         let mut chain = VecDeque::from(self.chain(base).await?);
         self.verify(chain.make_contiguous()).await?;
-        let (first, mut problem) = (chain[0].at(), None);
+        let first = chain[0].at();
+        let mut problem = None;
+
+        // Read and verify the later backups that contain changes, several at a time.
         let later = self
             .folders(&["changes", "incremental"])
             .await?
             .into_iter()
-            .filter(|own| name_of(first).as_str() < name_in(own));
+            .filter(|folder| name_of(first).as_str() < name_in(folder));
         let read = async |folder: String| -> Fallible<_> {
             let found = self.complete(&folder).await?;
-            let found = found.filter(|own| own.after.is_some_and(|after| after < up_to));
+            let found = found.filter(|manifest| manifest.after.is_some_and(|after| after < up_to));
             self.verify(found.as_slice()).await.map(|()| found)
         };
         let mut segments = stream::iter(later).map(read).buffered(FILES_AT_ONCE);
+
+        // Extend the chain with each segment that continues it. Such a segment also clears an earlier problem.
         while chain[0].at() < up_to
             && let Some(next) = segments.next().await
         {
             match next {
-                Ok(Some(own))
-                    if own.after <= Some(chain[0].at()) && own.cluster == chain[0].cluster =>
+                Ok(Some(segment))
+                    if segment.after <= Some(chain[0].at())
+                        && segment.cluster == chain[0].cluster =>
                 {
                     problem = None;
-                    chain.push_front(own);
+                    chain.push_front(segment);
                 }
-                Ok(Some(own)) => {
-                    problem =
-                        problem.or(Some(format!("the changes before {} are missing", own.folder)))
+                Ok(Some(segment)) => {
+                    problem = problem
+                        .or(Some(format!("the changes before {} are missing", segment.folder)))
                 }
                 Ok(None) => {}
                 Err(error) => problem = problem.or(Some(error.to_string())),
@@ -155,7 +165,8 @@ impl Target {
     }
 
     async fn point_at(&self, time: Timestamp) -> Fallible<Point> {
-        let (mut before, mut damage) = (Timestamp::from_unix_ms(time.unix_ms() + 1), None);
+        let mut before = Timestamp::from_unix_ms(time.unix_ms() + 1);
+        let mut damage = None;
         while let Some(base) = self.newest(&BASES, before.previous()).await? {
             match self.follow(Some(&base.folder), time).await {
                 Ok((point, _)) if time <= point.up_to => return Ok(point),
@@ -180,8 +191,9 @@ impl Target {
 
     /// Verifies a continuous backup. Returns the intervals that can be restored, and a sentence for each gap or damaged file.
     pub async fn intervals(&self) -> Fallible<(Vec<[jiff::Timestamp; 2]>, Vec<String>)> {
-        let (mut all, mut problems, mut next) =
-            (Vec::<[jiff::Timestamp; 2]>::new(), Vec::new(), Timestamp::MAX);
+        let mut all = Vec::<[jiff::Timestamp; 2]>::new();
+        let mut problems = Vec::new();
+        let mut next = Timestamp::MAX;
         let mut verified_from = None;
         while let Some(base) = self.newest(&BASES, next.previous()).await? {
             match self.follow(Some(&base.folder), next).await {
@@ -193,7 +205,7 @@ impl Target {
                             .as_deref()
                             .or(ends_early
                                 .then_some("the changes up to the next backup are missing"))
-                            .map(|own| unreached(&point, own)),
+                            .map(|problem| unreached(&point, problem)),
                     );
                     let end = all
                         .pop_if(|_| verified_from == Some(point.up_to))

@@ -52,7 +52,7 @@ async fn begin(
     target.check_owner(cluster).await?;
     client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
     let mut manifest = Manifest {
-        base: base.map(|own| own.folder.clone()),
+        base: base.map(|base| base.folder.clone()),
         format: DATA_DIRECTORY.version,
         cluster: Some(cluster),
         ..present(client).await?
@@ -75,9 +75,12 @@ pub async fn changes(
     kind: &str,
     base: &Manifest,
 ) -> Fallible<Option<Manifest>> {
-    let (begun, after) = (begin(client, target, kind, Some(base)).await?, Some(base.at()));
+    let begun = begin(client, target, kind, Some(base)).await?;
+    let after = Some(base.at());
     let mut output =
         Output::new(target, Manifest { after, format: begun.format | HAS_CHANGES, ..begun });
+
+    // Write each page of changes while the next one is read.
     let exported = async {
         let mut rows = export(client, after, &[]).await?;
         while let Some((last, _)) = rows.last() {
@@ -95,16 +98,20 @@ pub async fn changes(
     }
     .await;
     let manifest = output.finish().await?;
+
+    // A failed export leaves no files behind.
     if exported.is_err() {
         target.remove(&manifest.folder).await?;
     }
     client.batch_execute("ROLLBACK").await?;
+
+    // The errors 72000 and 0A000 mean that the cluster cannot provide these changes.
     match exported {
         Err(error)
             if error
                 .downcast_ref()
                 .and_then(tokio_postgres::Error::code)
-                .is_some_and(|own| ["72000", "0A000"].contains(&own.code())) =>
+                .is_some_and(|state| ["72000", "0A000"].contains(&state.code())) =>
         {
             Ok(None)
         }
@@ -120,7 +127,10 @@ pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fall
         begin(client, target, if base.is_empty() { "full" } else { "incremental" }, base.first())
             .await?,
     );
-    let (mut old, mut rows) = (before.next().await?, export(client, None, &[]).await?);
+
+    // Merge the rows of the cluster with those of `base` in key order. An empty value records a deletion.
+    let mut old = before.next().await?;
+    let mut rows = export(client, None, &[]).await?;
     while let Some((last, _)) = rows.last() {
         let compare = async {
             tokio::task::yield_now().await; // sends the next request
@@ -144,10 +154,14 @@ pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fall
         };
         (rows, ()) = tokio::try_join!(export(client, None, last), compare)?;
     }
+
+    // The remaining rows of `base` were deleted.
     while let Some((key, _)) = old {
         output.push(&key, &[]).await?;
         old = before.next().await?;
     }
+
+    // Store the manifest last, so that only a complete backup has one.
     client.batch_execute("COMMIT").await?;
     let manifest = output.finish().await?;
     target.put_manifest(&manifest).await.map(|()| manifest)
@@ -160,11 +174,11 @@ pub async fn restore(
     Point { chain, up_to }: &Point,
     part: Option<LiveRows>,
 ) -> Fallible<()> {
-    let counted = chain.first().filter(|own| own.after.is_none() && part.is_none());
+    let counted = chain.first().filter(|manifest| manifest.after.is_none() && part.is_none());
     let import = client.prepare("SELECT shardforge_import($1)").await?;
     client.batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE").await?;
-    let (mut state, mut rows) =
-        (State::of(target, chain, *up_to, Some(part.unwrap_or_default())).await?, 0);
+    let mut state = State::of(target, chain, *up_to, Some(part.unwrap_or_default())).await?;
+    let mut rows = 0;
     loop {
         let mut block = BlockWriter::default();
         while !block.is_full()

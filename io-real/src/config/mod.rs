@@ -156,10 +156,10 @@ impl Places {
     /// Returns the files to read, in order, and whether each must exist.
     fn files(&self) -> Vec<(PathBuf, bool)> {
         let mut files = vec![(self.system.clone(), false)];
-        let own =
+        let user_file =
             self.home.as_ref().map(|home| PathBuf::from(home).join(".shardforge/config.toml"));
         // After `sudo -u`, HOME may be that of another user.
-        files.extend(own.filter(|file| file.try_exists().is_ok()).map(|file| (file, false)));
+        files.extend(user_file.filter(|file| file.try_exists().is_ok()).map(|file| (file, false)));
         match &self.file {
             Some(file) => files.push((file.clone(), true)),
             None => files.push((self.here.join("shardforge.toml"), false)),
@@ -375,11 +375,14 @@ impl Reading<'_> {
     }
 
     fn tuning(&self) -> Result<Tuning, Complaint> {
+        // Two keys can limit the sessions. `sql.max_connections` wins if it is set.
         let connections = if self.places.contains_key("sql.max_connections") {
             "sql.max_connections"
         } else {
             "network.max_connections"
         };
+
+        // Describe each key with its value and its source, so that SQL can show the configuration.
         let describe = |key: &schema::Key| {
             let path = if key.path == "sql.max_connections" { connections } else { key.path };
             let value = self
@@ -399,7 +402,8 @@ impl Reading<'_> {
                 pending: None,
             }
         };
-        let (low, full) = ("storage.disk_warn_percent", "storage.disk_full_percent");
+        let low = "storage.disk_warn_percent";
+        let full = "storage.disk_full_percent";
         let tuning = Tuning {
             log_flush_entries: self
                 .number("raft.snapshot_interval_entries")?

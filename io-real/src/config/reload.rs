@@ -74,7 +74,8 @@ pub fn watch(
     audit: AuditLog,
 ) -> io::Result<tokio::sync::watch::Receiver<Vec<ConfiguredKey>>> {
     let (keys, in_use) = tokio::sync::watch::channel(running.sql.keys.clone());
-    let (changed, mut hangup) = (Arc::new(Notify::new()), signal(SignalKind::hangup())?);
+    let changed = Arc::new(Notify::new());
+    let mut hangup = signal(SignalKind::hangup())?;
     let watcher = watcher(places, Arc::clone(&changed))
         .inspect_err(|error| tracing::warn!(%error, "cannot watch the configuration: use SIGHUP"));
     tokio::task::spawn_local(async move {

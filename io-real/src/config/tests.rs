@@ -23,13 +23,14 @@ impl Directory {
     }
 
     fn places(&self, variables: &[(&str, &str)]) -> Places {
-        let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        let to_owned_pair =
+            |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Places {
             file: None,
             here: self.0.clone(),
             system: self.0.join("etc.toml"),
             home: Some(self.0.join("home").display().to_string()),
-            variables: variables.iter().map(own).collect(),
+            variables: variables.iter().map(to_owned_pair).collect(),
         }
     }
 }

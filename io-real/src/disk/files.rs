@@ -222,7 +222,8 @@ impl Open {
 /// Lists the segments in the log's directory, in their order. Leaves out those that it cannot examine.
 pub fn list_segments(directory: &Path) -> Vec<SegmentFile> {
     let describe = |entry: fs::DirEntry| {
-        let (number, file) = (segment_number(entry.file_name().to_str()?)?, entry.metadata().ok()?);
+        let number = segment_number(entry.file_name().to_str()?)?;
+        let file = entry.metadata().ok()?;
         let modified = Wall(file.mtime() * 1_000_000 + file.mtime_nsec() / 1_000);
         Some(SegmentFile { number, bytes: file.len(), modified })
     };

@@ -15,15 +15,16 @@ pub const RESERVE_BYTES: u64 = 4 * RESUME_BYTES;
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
 
 fn measure(directory: &Path, reserve_bytes: u64) -> io::Result<DiskSpace> {
-    let (system, path) = (rustix::fs::statvfs(directory)?, directory.join("system/reserve"));
+    let system = rustix::fs::statvfs(directory)?;
+    let path = directory.join("system/reserve");
     let free = system.f_bavail.saturating_mul(system.f_frsize);
     let total = system
         .f_blocks
         .saturating_sub(system.f_bfree)
         .saturating_mul(system.f_frsize)
         .saturating_add(free);
-    let (wanted, held) =
-        (reserve_bytes.min(total / 4), fs::metadata(&path).ok().map(|file| file.len()));
+    let wanted = reserve_bytes.min(total / 4);
+    let held = fs::metadata(&path).ok().map(|file| file.len());
     if held.is_some() && free < RESUME_BYTES {
         fs::remove_file(&path)?;
         tracing::warn!("the disk is nearly full: the reserve was released");

@@ -209,7 +209,8 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         }
         node.end_input(&**clock, metrics);
         if is_periodic {
-            let before = std::mem::replace(waiting, node.queue_lengths().map(|own| own as i64));
+            let before =
+                std::mem::replace(waiting, node.queue_lengths().map(|length| length as i64));
             metrics.waiting_statements.inc_by(waiting[0] - before[0]);
             metrics.waiting_writes.inc_by(waiting[1] - before[1]);
         }
@@ -332,6 +333,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
     }
 
     fn perform(&mut self, effect: Effect, clock: &dyn Clock) {
+        // No effect is performed after a halt.
         if self.halted.is_some() {
             return;
         }
@@ -349,6 +351,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
             Effect::PeersChanged(peers) => self.peers.peers_changed(peers),
             Effect::AppendLog { ticket, writes } => {
                 self.metrics.log.appends.inc();
+                // Gather the appends, so that the log thread gets them together under the newest ticket.
                 let (newest, gathered) = self.appends.get_or_insert_default();
                 *newest = ticket;
                 gathered.extend(writes);

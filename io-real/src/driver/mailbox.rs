@@ -60,7 +60,7 @@ impl Mailboxes {
     /// Waits until messages may have arrived.
     pub(super) async fn arrival(&self) {
         match self.all.get(self.me.0) {
-            Some(own) => own.arrived.notified().await,
+            Some(mailbox) => mailbox.arrived.notified().await,
             None => std::future::pending().await,
         }
     }

@@ -85,7 +85,8 @@ struct World {
 
 /// Creates a driver with a scripted core. Must run inside a runtime.
 fn world(script: impl FnMut(&Input) -> Vec<Effect> + 'static) -> World {
-    let (seen, deadline) = (Rc::default(), Rc::default());
+    let seen = Rc::default();
+    let deadline = Rc::default();
     let node = Scripted {
         script: Box::new(script),
         seen: Rc::clone(&seen),
@@ -188,8 +189,9 @@ fn a_deadline_is_given_when_it_comes_and_an_earlier_one_wakes_the_loop() {
         });
         let at = world.clock.now().mono + Duration::from_secs(60);
         *world.deadline.borrow_mut() = Some(Deadline { at, reason: "late" });
-        let (driver, deadline, clock) =
-            (Rc::clone(&world.driver), Rc::clone(&world.deadline), world.clock);
+        let driver = Rc::clone(&world.driver);
+        let deadline = Rc::clone(&world.deadline);
+        let clock = world.clock;
         tokio::task::spawn_local(async move {
             tokio::time::sleep(Duration::from_millis(5)).await;
             let at = clock.now().mono + Duration::from_millis(10);

@@ -93,7 +93,8 @@ pub async fn serve<L: Listener>(
             }
         };
         node_handle.metrics().connections.inc();
-        let counts = Vec::from_iter(open.iter().map(|own| Arc::strong_count(own) - 1));
+        let counts =
+            Vec::from_iter(open.iter().map(|cell_admission| Arc::strong_count(cell_admission) - 1));
         let is_full = admission.connections_max <= counts.iter().sum();
         if is_full && !admission.strangers.displace(Port::Sql) {
             node_handle.metrics().connections_refused.inc();
@@ -149,7 +150,8 @@ async fn admit(
     admission: Arc<Admission>,
     visit: Arc<Visit>,
 ) {
-    let (client, deadline) = (stream.peer_name(), Instant::now() + admission.login_timeout);
+    let client = stream.peer_name();
+    let deadline = Instant::now() + admission.login_timeout;
     // In a box, so that an idle connection does not keep the memory of its handshake.
     match timeout_at(deadline, Box::pin(admission.negotiate(stream)))
         .await
@@ -265,6 +267,7 @@ impl Client {
 
     async fn log_in_without_deadline(&mut self) -> bool {
         loop {
+            // Act on the state of the login, which the session's replies change.
             match self.connection.login() {
                 Login::Done => {
                     self.visit.end();
@@ -294,6 +297,7 @@ impl Client {
                     }
                 }
             }
+            // Wait for more bytes, or for the next decision of the session.
             match self.connection.event(&mut self.buffer, !undecided).await {
                 Event::Read | Event::LoginChanged | Event::Drained(_) => {}
                 Event::Finished | Event::Ended | Event::Closed => return false,

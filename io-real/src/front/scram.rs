@@ -166,8 +166,11 @@ mod tests {
     /// Computes a client's final message as described in the RFC, without the code under test.
     fn client_final(password: &str, server_first: &str) -> Vec<u8> {
         let mut parts = server_first.split(',').map(|part| &part[2..]);
-        let (nonce, salt, rounds) = (parts.next(), parts.next(), parts.next());
-        let (nonce, rounds) = (nonce.unwrap(), rounds.unwrap().parse::<u32>().unwrap());
+        let nonce = parts.next();
+        let salt = parts.next();
+        let rounds = parts.next();
+        let nonce = nonce.unwrap();
+        let rounds = rounds.unwrap().parse::<u32>().unwrap();
         let mut salted = [0; 32];
         ring::pbkdf2::derive(
             ring::pbkdf2::PBKDF2_HMAC_SHA256,

@@ -85,6 +85,7 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&id) else { return };
         for reply in replies {
             session.unreported_bytes += counted_bytes(reply);
+            // Track the state of the login and whether a result is in progress, and then encode the reply.
             match reply {
                 ClientReply::AuthenticationScram(verifier) => {
                     session.connection.set_login(Login::Scram(verifier.clone()));
@@ -126,6 +127,8 @@ impl Sessions {
                 .connection
                 .append(|out: &mut BytesMut| pgwire::encode_for(reply, encoding, out));
         }
+
+        // List the session once for the next flush.
         if !session.dirty {
             session.dirty = true;
             self.dirty.push(id);

@@ -30,7 +30,8 @@ impl Folder {
         if self.written.as_ref() == Some(&files) {
             return true;
         }
-        let (path, before) = (self.path.clone(), self.written.take().unwrap_or_default());
+        let path = self.path.clone();
+        let before = self.written.take().unwrap_or_default();
         let work = move || replace(&path, &before, &files).map(|()| files);
         match tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten() {
             Ok(files) => self.written = Some(files),

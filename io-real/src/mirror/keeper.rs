@@ -70,7 +70,8 @@ impl Mirrors {
             if all.cluster == ClusterId::default() || !layout::is_complete(&all) {
                 continue;
             }
-            let (keys, mut is_written) = (&state.1, true);
+            let keys = &state.1;
+            let mut is_written = true;
             let texts = [
                 layout::cluster(&all, keys),
                 layout::nodes(&all, pulse.node, keys),
@@ -87,7 +88,8 @@ impl Mirrors {
     }
 
     async fn keep_schemas(&self, errands: &mpsc::UnboundedSender<Errand>) {
-        let (mut folder, mut shown) = (self.folder("config/schemas"), None);
+        let mut folder = self.folder("config/schemas");
+        let mut shown = None;
         if self.is_encrypted {
             while !folder.update(Files::new()).await {
                 sleep(RETRY_AFTER).await;
@@ -154,7 +156,8 @@ async fn inspect(
         settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         ..CallOptions::default()
     };
-    let (origin, call) = (ClientOrigin::default(), ApiCall::Inspect(queries));
+    let origin = ClientOrigin::default();
+    let call = ApiCall::Inspect(queries);
     let request = Box::new(ApiRequest { origin, credential: Credential::None, call, options });
     let (sender, mut events) = mpsc::unbounded_channel();
     // If the node has stopped, no answer follows.

@@ -22,7 +22,8 @@ fn table<const N: usize>(keys: [(&str, Value); N]) -> Table {
 
 /// Returns the files of `cluster/config`.
 pub(super) fn cluster(layout: &ClusterLayout, keys: &[ConfiguredKey]) -> Files {
-    let (topology, name) = (&layout.topology, keys.iter().find(|key| key.name == "cluster.name"));
+    let topology = &layout.topology;
+    let name = keys.iter().find(|key| key.name == "cluster.name");
     let members = topology.members().map(|(_, record)| record.member.peer_addr.clone());
     let cluster = table([
         ("id", layout.cluster.to_string().into()),
@@ -35,7 +36,7 @@ pub(super) fn cluster(layout: &ClusterLayout, keys: &[ConfiguredKey]) -> Files {
 }
 
 /// Returns the files of `cluster/config/nodes`. That of the node `own` also has its keys.
-pub(super) fn nodes(layout: &ClusterLayout, own: NodeId, keys: &[ConfiguredKey]) -> Files {
+pub(super) fn nodes(layout: &ClusterLayout, local_node: NodeId, keys: &[ConfiguredKey]) -> Files {
     // Of two members with one number, the newer one is last and stays.
     let files = layout.topology.members().map(|(id, record)| {
         let node = table([
@@ -46,7 +47,7 @@ pub(super) fn nodes(layout: &ClusterLayout, own: NodeId, keys: &[ConfiguredKey])
             ("peer_address", record.member.peer_addr.as_str().into()),
             ("sql_address", record.member.sql_addr.as_str().into()),
         ]);
-        let keys = keys.iter().filter(|key| id == own && !key.value.is_empty());
+        let keys = keys.iter().filter(|key| id == local_node && !key.value.is_empty());
         let keys = keys.map(|key| (key.name.clone(), without_secret(&key.value).into()));
         let text = toml_text([("node", node), ("settings", keys.collect())]);
         (format!("node-{:03}.toml", id.machine_number()), text)

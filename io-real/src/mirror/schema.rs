@@ -31,9 +31,10 @@ pub(super) fn rows(results: &[ApiResult]) -> impl Iterator<Item = [String; 3]> {
 
 /// Returns the content of the file, from the results of [`queries`].
 pub(super) fn text(results: &[ApiResult]) -> String {
-    let (mut first, mut last) = (format!("-- {NOTE}\n{PREAMBLE}"), String::new());
-    let (mut objects, mut uses) =
-        (BTreeMap::<u32, String>::new(), BTreeMap::<u32, Vec<u32>>::new());
+    let mut first = format!("-- {NOTE}\n{PREAMBLE}");
+    let mut last = String::new();
+    let mut objects = BTreeMap::<u32, String>::new();
+    let mut uses = BTreeMap::<u32, Vec<u32>>::new();
     for [kind, oid, value] in rows(results) {
         let oid = oid.parse().unwrap_or_default();
         let place = match kind.as_str() {

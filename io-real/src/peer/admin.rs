@@ -110,7 +110,8 @@ pub async fn answer(
             let _ = events.try_send(Err(status(denial)));
             continue;
         }
-        let (node_handle, security) = (Rc::clone(&node_handle), Rc::clone(&security));
+        let node_handle = Rc::clone(&node_handle);
+        let security = Rc::clone(&security);
         let has_password =
             matches!(request, OperatorRequest::Init(_)) && security.directory.is_some();
         let password_file = Rc::clone(&password_file);

@@ -83,7 +83,8 @@ async fn read_alive(reader: &mut (impl AsyncRead + Unpin)) -> Result<(), Status>
         if reader.read_u8().await? == ALIVE {
             return Ok(Ok(()));
         }
-        let (code, mut message) = (reader.read_u8().await?, Vec::new());
+        let code = reader.read_u8().await?;
+        let mut message = Vec::new();
         reader.take(MESSAGE_BYTES_MAX).read_to_end(&mut message).await?;
         Ok(Err(Status::new(i32::from(code).into(), String::from_utf8_lossy(&message))))
     };
@@ -96,7 +97,8 @@ async fn write_frames(
     writer: impl AsyncWrite + Unpin,
     mut frames: impl Stream<Item = v1::Frame> + Unpin,
 ) -> io::Result<()> {
-    let (mut writer, mut ticks) = (BufWriter::with_capacity(BUFFER_BYTES, writer), ticks());
+    let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+    let mut ticks = ticks();
     loop {
         let mut next = tokio::select! {
             biased;
@@ -138,7 +140,9 @@ async fn receive_frames(
     stream: &mut Examined,
     reception: &Reception,
 ) -> Result<Infallible, Status> {
-    let (mut received, mut ticks, mut silent_intervals) = (BytesMut::new(), ticks(), 0);
+    let mut received = BytesMut::new();
+    let mut ticks = ticks();
+    let mut silent_intervals = 0;
     write_alive(stream).await?;
     loop {
         if received.capacity() - received.len() < BUFFER_BYTES / 8 {

@@ -100,7 +100,8 @@ impl<N: Network> Links<N> {
         completions: Completions,
         metrics: Metrics,
     ) -> Self {
-        let (addresses, links) = (BTreeMap::new(), BTreeMap::new());
+        let addresses = BTreeMap::new();
+        let links = BTreeMap::new();
         Self {
             network,
             identity,
@@ -328,7 +329,8 @@ impl<N: Network> LinkTask<N> {
 
     async fn run(self) {
         let mut pause = PAUSE_MIN;
-        let (mut logged, mut refusals) = (String::new(), 0);
+        let mut logged = String::new();
+        let mut refusals = 0;
         loop {
             let end = match self.connect().await {
                 Ok(exchange) => {
@@ -415,7 +417,7 @@ impl<N: Network> LinkTask<N> {
     async fn connect_directly(&self) -> Option<Successor> {
         let connect = async {
             let stream =
-                dial(self.network.clone(), &self.address).await.map_err(|own| cause(&*own))?;
+                dial(self.network.clone(), &self.address).await.map_err(|error| cause(&*error))?;
             DirectSender::greet(stream).await.map_err(|status| reason_of(&status))
         };
         let connected = tokio::time::timeout(DIRECT_TIMEOUT, connect).await;
@@ -529,10 +531,13 @@ async fn open<N: Network>(
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
-    let (target, remote) = (address.to_owned(), Arc::new(OnceLock::new()));
+    let target = address.to_owned();
+    let remote = Arc::new(OnceLock::new());
     let reached = Arc::clone(&remote);
     let connector = tower::service_fn(move |_| {
-        let (network, target, reached) = (network.clone(), target.clone(), Arc::clone(&reached));
+        let network = network.clone();
+        let target = target.clone();
+        let reached = Arc::clone(&reached);
         async move {
             let stream = dial(network, &target).await?;
             reached.get_or_init(|| stream.peer_name());

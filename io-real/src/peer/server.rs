@@ -177,7 +177,9 @@ async fn accept<L: Listener>(
                 continue;
             }
         };
-        let (accepted, service, name) = (accepted.clone(), service.clone(), stream.peer_name());
+        let accepted = accepted.clone();
+        let service = service.clone();
+        let name = stream.peer_name();
         let greeting = |visit: &Arc<Visit>| greet(Examined::metered(stream, visit), tls.clone());
         gate.admit(name.clone(), greeting, move |greeted, permit| async move {
             match greeted {

@@ -121,7 +121,8 @@ fn uses(metrics: &Metrics, transport: &str) -> bool {
 #[tokio::test]
 async fn frames_arrive_whole_and_in_order_while_a_link_changes_its_transport() {
     for (transport, name) in [(Transport::Tcp, "tcp"), (Transport::Grpc, "grpc")] {
-        let (wires, metrics) = (Wires::default(), Metrics::default());
+        let wires = Wires::default();
+        let metrics = Metrics::default();
         let mut receiver = receiver(&wires).await;
         let (mut links, mut lost) = sender_over(&wires, transport, &metrics);
         for first in (0..250).step_by(5) {
@@ -149,7 +150,8 @@ async fn proxy(wires: Wires, mut listener: Wire, broken_from: usize) {
 
 #[tokio::test]
 async fn a_link_stays_with_grpc_if_no_direct_connection_is_possible() {
-    let (wires, metrics) = (Wires::default(), Metrics::default());
+    let wires = Wires::default();
+    let metrics = Metrics::default();
     let mut receiver = receiver(&wires).await;
     tokio::spawn(proxy(wires.clone(), wires.listen("proxy:1").await.unwrap(), 1));
     let (mut links, lost) = sender_over(&wires, Transport::Tcp, &metrics);
@@ -163,7 +165,8 @@ async fn a_link_stays_with_grpc_if_no_direct_connection_is_possible() {
 
 #[tokio::test]
 async fn a_direct_link_survives_a_pause_and_reports_a_refusal() {
-    let (wires, metrics) = (Wires::default(), Metrics::default());
+    let wires = Wires::default();
+    let metrics = Metrics::default();
     let receiver = receiver(&wires).await;
     let (mut links, mut lost) = sender_over(&wires, Transport::Tcp, &metrics);
     links.send(THERE, frame(7, 1));
@@ -186,7 +189,8 @@ async fn both_ends_of_a_direct_connection_give_up_a_silent_peer() {
     for (sent, reason) in
         [(&[][..], "silent"), (&[255; 4], "exceeds"), (&[0, 0, 0, 1, 7], "decoded")]
     {
-        let (mut pipe, mut answer) = (wires.connect("there:1".into()).await.unwrap().0, Vec::new());
+        let mut pipe = wires.connect("there:1".into()).await.unwrap().0;
+        let mut answer = Vec::new();
         pipe.write_all(&[&direct::PREFACE[..], sent].concat()).await.unwrap();
         within(pipe.read_to_end(&mut answer)).await.unwrap();
         assert!(String::from_utf8_lossy(&answer).contains(reason), "{answer:?}");

@@ -116,7 +116,8 @@ impl AsyncWriter {
         // reported by the thread.
         let _ = self.check();
         self.last += 1;
-        let (bytes, batch) = (bytes_of(&batch), Arc::new(batch));
+        let bytes = bytes_of(&batch);
+        let batch = Arc::new(batch);
         let kept = Arc::clone(&batch);
         self.pending.push_back(Pending { number: self.last, store: store.id(), batch: kept });
         self.progress.note(|state| {

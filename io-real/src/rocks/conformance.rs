@@ -112,7 +112,8 @@ fn any_batch(rng: &mut Rng, number: u64) -> WriteBatch {
         match rng.below(10) {
             0 => batch.delete(family, place),
             1 => {
-                let (a, b) = (Key::from(key(rng)), Key::from(key(rng)));
+                let a = Key::from(key(rng));
+                let b = Key::from(key(rng));
                 batch.ops.push(WriteOp::DeleteRange(family, Span { start: a, end: b }));
             }
             2 => {
@@ -151,7 +152,8 @@ fn any_question(rng: &mut Rng) -> ReadRequest {
 
 fn plain_question(rng: &mut Rng) -> ReadRequest {
     let family = if rng.chance(0.5) { Family::Data } else { Family::Index };
-    let (a, b) = (Key::from(key(rng)), Key::from(key(rng)));
+    let a = Key::from(key(rng));
+    let b = Key::from(key(rng));
     let end = if rng.chance(0.5) {
         b.clone().max(a.clone()).successor()
     } else {
@@ -223,11 +225,15 @@ fn run(seed: u64) {
     let dir = TempDir::new(&format!("conformance-{seed}"));
     let mut rng = Rng::new(seed);
     let mut generation = 0;
+
+    // Each simulated crash continues in a copy of the directory.
     let place = |generation: u32| -> PathBuf { dir.path().join(generation.to_string()) };
     let mut real = Real::open(&place(generation));
     let mut model = MemoryStore::default();
     // The states that may be found after a crash: at the last flush, and after each batch since then.
     let mut allowed = vec![everything(&model)];
+
+    // Apply random writes, flushes, crashes and reads to both stores.
     for number in 0..60 {
         match rng.below(12) {
             0..5 => {
@@ -271,11 +277,13 @@ fn rocksdb_behaves_as_the_reference_store() {
 #[test]
 fn a_read_waits_for_each_batch_that_changes_its_result() {
     let mut rng = Rng::new(1);
-    let (mut changed, mut passed) = (0, 0);
+    let mut changed = 0;
+    let mut passed = 0;
     for _ in 0..200 {
         let mut model = MemoryStore::default();
         for number in 0..40 {
-            let (batch, question) = (any_batch(&mut rng, number), any_question(&mut rng));
+            let batch = any_batch(&mut rng, number);
+            let question = any_question(&mut rng);
             let before = answer(&model, &question).unwrap();
             model.write(&batch);
             let waits = touches(&batch, &question);
@@ -349,7 +357,8 @@ fn a_snapshot_keeps_its_state_and_replaces_another_store() {
 
 /// Installs a snapshot. Returns the number of steps.
 fn install(target: &mut Real, arrival: Token) -> u32 {
-    let (store, mut steps) = (SHARD, 0);
+    let store = SHARD;
+    let mut steps = 0;
     loop {
         steps += 1;
         match target.ask(|token| StorageEffect::Install { token, store, arrival }) {
@@ -384,7 +393,8 @@ fn a_dropped_store_is_empty_when_opened_again() {
 
 /// Removes old versions as a node does. Returns the number of steps.
 fn collect_all(real: &mut Real, family: Family, threshold: Timestamp) -> u32 {
-    let (store, mut steps) = (SHARD, 0);
+    let store = SHARD;
+    let mut steps = 0;
     let mut rest = Some(Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) });
     while let Some(span) = rest {
         steps += 1;
@@ -401,7 +411,8 @@ fn collect_all(real: &mut Real, family: Family, threshold: Timestamp) -> u32 {
 fn rocksdb_removes_the_same_versions_as_the_reference_store() {
     for seed in 100..104 {
         let dir = TempDir::new("old");
-        let (mut real, mut model) = (Real::open(dir.path()), MemoryStore::default());
+        let mut real = Real::open(dir.path());
+        let mut model = MemoryStore::default();
         let mut rng = Rng::new(seed);
         for number in 0..400 {
             let batch = any_batch(&mut rng, number);
@@ -429,6 +440,8 @@ fn rocksdb_removes_the_same_versions_as_the_reference_store() {
 fn of_a_million_updates_of_ten_rows_ten_versions_remain() {
     let dir = TempDir::new("updates");
     let mut real = Real::open(dir.path());
+
+    // Write 100,000 versions of each of ten rows.
     for at in (1..=100_000).step_by(1_000) {
         let mut batch = WriteBatch::default();
         for (at, row) in (at..at + 1_000).flat_map(|at| (0..10u8).map(move |row| (at, row))) {
@@ -436,8 +449,12 @@ fn of_a_million_updates_of_ten_rows_ten_versions_remain() {
         }
         real.write(&batch);
     }
+
+    // Collect all versions except the newest ones.
     real.flush();
     assert_eq!(collect_all(&mut real, Family::Data, Timestamp(100_000)), 1, "versions were read");
+
+    // A scan must find the ten rows quickly.
     let scan = ReadRequest::ScanVersions {
         family: Family::Data,
         span: Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) },
@@ -454,6 +471,8 @@ fn of_a_million_updates_of_ten_rows_ten_versions_remain() {
     // A scan that passed all removed versions would take about 100 ms.
     let elapsed = begun.elapsed();
     assert!(elapsed < Duration::from_secs(2), "100 scans took {elapsed:?}");
+
+    // The old versions are physically gone.
     let ReadReply::Pairs { pairs, .. } = real.read(&all_of(Family::Data)) else {
         panic!("no pairs")
     };

@@ -50,10 +50,10 @@ pub(super) fn ingest(
             }
             Err(error) => return Err((id, error)),
         }
-        for (_, batch) in batches.iter_mut().filter(|(own, _)| own.id() == id) {
-            Arc::make_mut(batch)
-                .ops
-                .retain(|op| !matches!(op, WriteOp::Load(own, ..) if *own == family));
+        for (_, batch) in batches.iter_mut().filter(|(batch_store, _)| batch_store.id() == id) {
+            Arc::make_mut(batch).ops.retain(
+                |op| !matches!(op, WriteOp::Load(load_family, ..) if *load_family == family),
+            );
         }
     }
     Ok(())
@@ -62,7 +62,8 @@ pub(super) fn ingest(
 fn add_file(store: &RocksStore, family: Family, rows: &[PackedPairs]) -> Result<(), StorageError> {
     let mut pairs = Vec::from_iter(rows.iter().flat_map(PackedPairs::iter));
     pairs.sort_by_key(|(key, _)| *key);
-    let (path, handle) = (store.path().join(FILE), store.family(family)?);
+    let path = store.path().join(FILE);
+    let handle = store.family(family)?;
     remove_file(store.path())?;
     store.flush()?;
     let write = || {
@@ -130,7 +131,8 @@ mod tests {
             let keys = DataKeys::open(&data, is_encrypted.then_some(&*key), true).unwrap();
             let shared = Shared::new(RocksConfig { keys, ..RocksConfig::default() });
             let store = RocksStore::open(&shared, &data.join("1"), ShardId(1)).unwrap();
-            let (mut earlier, mut model) = (WriteBatch::default(), MemoryStore::default());
+            let mut earlier = WriteBatch::default();
+            let mut model = MemoryStore::default();
             earlier.put(Family::Meta, "applied", "before");
             store.write(&earlier).unwrap();
             let mut batches = [2, 3].map(|step| (store.clone(), Arc::new(batch(step))));
@@ -144,7 +146,7 @@ mod tests {
             let mut is_readable = false;
             for file in fs::read_dir(store.path()).unwrap().flatten() {
                 let Ok(bytes) = fs::read(file.path()) else { continue };
-                is_readable |= bytes.windows(ROW.len()).any(|own| own == ROW);
+                is_readable |= bytes.windows(ROW.len()).any(|window| window == ROW);
                 fs::write(copy.join(file.file_name()), bytes).unwrap();
             }
             assert_ne!(is_readable, is_encrypted);

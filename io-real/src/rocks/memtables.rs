@@ -82,7 +82,8 @@ impl Memtables {
         self.written.store(0, Ordering::Relaxed);
         let open = |(db, empty): &Member| Some((db.upgrade()?, *empty));
         let stores: Vec<_> = self.members().values().filter_map(open).collect();
-        let (mut total, mut filled) = (0, Vec::new());
+        let mut total = 0;
+        let mut filled = Vec::new();
         for (db, empty) in &stores {
             let active = active_bytes(db);
             total += active;
@@ -147,7 +148,8 @@ mod tests {
     #[test]
     fn only_large_memtables_are_flushed_and_the_limit_holds() {
         for (count, busy) in [(2, 2), (17, 17), (17, 1), (201, 201)] {
-            let (dir, mut rng) = (TempDir::new("memtables"), Rng::new(1));
+            let dir = TempDir::new("memtables");
+            let mut rng = Rng::new(1);
             let shared =
                 Shared::new(RocksConfig { write_buffer_bytes: LIMIT, ..RocksConfig::default() });
             let open =

@@ -55,7 +55,9 @@ impl<'a> RecentCursor<'a> {
     /// Returns the iterator if it is at a pair.
     fn placed(&self) -> Option<*mut ffi::rocksdb_iterator_t> {
         // SAFETY: the iterator exists until the cursor is dropped.
-        self.inner.map(NonNull::as_ptr).filter(|own| unsafe { ffi::rocksdb_iter_valid(*own) } != 0)
+        self.inner
+            .map(NonNull::as_ptr)
+            .filter(|iterator| unsafe { ffi::rocksdb_iter_valid(*iterator) } != 0)
     }
 
     fn part(
@@ -74,23 +76,23 @@ impl<'a> RecentCursor<'a> {
 // SAFETY: each call gets an existing iterator, and the steps get one that is at a pair. RocksDB keeps no pointer to a key.
 impl Cursor for RecentCursor<'_> {
     fn seek(&mut self, key: &[u8]) {
-        self.inner.inspect(|own| unsafe {
-            ffi::rocksdb_iter_seek(own.as_ptr(), key.as_ptr().cast(), key.len())
+        self.inner.inspect(|iterator| unsafe {
+            ffi::rocksdb_iter_seek(iterator.as_ptr(), key.as_ptr().cast(), key.len())
         });
     }
     fn seek_for_prev(&mut self, key: &[u8]) {
-        self.inner.inspect(|own| unsafe {
-            ffi::rocksdb_iter_seek_for_prev(own.as_ptr(), key.as_ptr().cast(), key.len())
+        self.inner.inspect(|iterator| unsafe {
+            ffi::rocksdb_iter_seek_for_prev(iterator.as_ptr(), key.as_ptr().cast(), key.len())
         });
     }
     fn seek_to_last(&mut self) {
-        self.inner.inspect(|own| unsafe { ffi::rocksdb_iter_seek_to_last(own.as_ptr()) });
+        self.inner.inspect(|iterator| unsafe { ffi::rocksdb_iter_seek_to_last(iterator.as_ptr()) });
     }
     fn next(&mut self) {
-        self.placed().inspect(|own| unsafe { ffi::rocksdb_iter_next(*own) });
+        self.placed().inspect(|iterator| unsafe { ffi::rocksdb_iter_next(*iterator) });
     }
     fn prev(&mut self) {
-        self.placed().inspect(|own| unsafe { ffi::rocksdb_iter_prev(*own) });
+        self.placed().inspect(|iterator| unsafe { ffi::rocksdb_iter_prev(*iterator) });
     }
     fn key(&self) -> Option<&[u8]> {
         self.part(ffi::rocksdb_iter_key)
@@ -124,6 +126,6 @@ impl Cursor for RecentCursor<'_> {
 impl Drop for RecentCursor<'_> {
     fn drop(&mut self) {
         // SAFETY: no other handle of the iterator exists.
-        self.inner.inspect(|own| unsafe { ffi::rocksdb_iter_destroy(own.as_ptr()) });
+        self.inner.inspect(|iterator| unsafe { ffi::rocksdb_iter_destroy(iterator.as_ptr()) });
     }
 }

@@ -114,6 +114,7 @@ impl RocksStore {
 
     /// Applies a batch. It is not durable before the next flush.
     pub(super) fn write(&self, batch: &WriteBatch) -> Result<(), StorageError> {
+        // A write consumes the batch of RocksDB, so a second attempt must build it again.
         let build = || -> Result<rocksdb::WriteBatch, StorageError> {
             let mut out = rocksdb::WriteBatch::default();
             for op in &batch.ops {
@@ -132,6 +133,8 @@ impl RocksStore {
             }
             Ok(out)
         };
+
+        // The Raft log already makes the batch recoverable, so RocksDB needs no log of its own.
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         options.set_no_slowdown(true);

@@ -101,7 +101,8 @@ impl RocksStores {
                 Err(error) => ready.push_back(StorageEvent::Flushed(token, Err(error))),
             },
             StorageEffect::OpenSnapshot(token, id) => {
-                let (store, report) = (self.store(id).cloned(), Arc::clone(&self.report));
+                let store = self.store(id).cloned();
+                let report = Arc::clone(&self.report);
                 match store.and_then(|store| Pinned::open(token, store, &self.behind, report)) {
                     Ok(pinned) => drop(self.snapshots.insert(token, (id, pinned))),
                     Err(error) => ready.push_back(StorageEvent::SnapshotOpened(token, Err(error))),
@@ -160,8 +161,10 @@ impl RocksStores {
     fn open_store(&mut self, token: Token, id: ShardId) {
         let (opened, opening) = channel();
         self.opening.push((id, opening));
-        let (open, shard) = (self.stores.get(&id).cloned(), self.folder(id));
-        let (shared, report) = (Arc::clone(&self.shared), Arc::clone(&self.report));
+        let open = self.stores.get(&id).cloned();
+        let shard = self.folder(id);
+        let shared = Arc::clone(&self.shared);
+        let report = Arc::clone(&self.report);
         self.behind.then(Job::Open(Box::new(move || {
             let store = open.map_or_else(|| open_folder(&shared, &shard, id), Ok);
             let has_data = store.and_then(|store| {
@@ -175,8 +178,9 @@ impl RocksStores {
 
     /// Lets the worker create a store whose table files are hard links to those of another one.
     fn copy_store(&mut self, token: Token, from: ShardId, to: ShardId) {
-        let (source, shard, report) =
-            (self.store(from).cloned(), self.folder(to), Arc::clone(&self.report));
+        let source = self.store(from).cloned();
+        let shard = self.folder(to);
+        let report = Arc::clone(&self.report);
         self.behind.then(Job::Open(Box::new(move || {
             let copied = source.and_then(|source| {
                 make_directory(&shard).map_err(|error| explain_io(&error))?;
@@ -224,7 +228,8 @@ impl RocksStores {
         id: ShardId,
         job: impl FnOnce(RocksStore) -> Result<(), StorageError> + Send + 'static,
     ) {
-        let (store, report) = (self.store(id).cloned(), Arc::clone(&self.report));
+        let store = self.store(id).cloned();
+        let report = Arc::clone(&self.report);
         let run = move || report(StorageEvent::Done(token, store.and_then(job)));
         if let Err(error) = thread::Builder::new().name("upkeep".into()).spawn(run) {
             (self.report)(StorageEvent::Done(token, Err(explain_io(&error))));
@@ -239,12 +244,14 @@ impl RocksStores {
             (Err(error), _) | (_, Err(error)) => return Some(event(Err(error))),
         };
         if let ReadRequest::Block { .. } = request {
-            let (store, starter) = (store.clone().uncached(), self.pool.starter());
+            let store = store.clone().uncached();
+            let starter = self.pool.starter();
             let start =
                 move |written| starter.run(move || answer_after(written, &store, &request), event);
             if must_wait { self.behind.read(start) } else { start(Ok(())) }
         } else if must_wait {
-            let (store, report) = (store.clone(), Arc::clone(&self.report));
+            let store = store.clone();
+            let report = Arc::clone(&self.report);
             self.behind.read(move |written| report(event(answer_after(written, &store, &request))));
         } else {
             return Some(event(answer(store, &request)));

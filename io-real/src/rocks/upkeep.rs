@@ -20,7 +20,10 @@ static PACE: Mutex<()> = Mutex::new(());
 /// Opens the files a second time and reads them. The running database has parts of them in its caches, and reads
 /// its manifest only at the start.
 pub(super) fn verify(store: RocksStore, is_urgent: bool) -> Result<(), StorageError> {
-    let (id, verifications) = (store.id(), Arc::clone(&store.verifications));
+    let id = store.id();
+    let verifications = Arc::clone(&store.verifications);
+
+    // Number this verification. It ends early when a later one begins.
     let number = verifications.fetch_add(1, Ordering::Relaxed) + 1;
     let shared = Shared::new(RocksConfig { block_cache_bytes: 8 << 20, ..RocksConfig::default() });
     let families = Family::ALL
@@ -35,7 +38,10 @@ pub(super) fn verify(store: RocksStore, is_urgent: bool) -> Result<(), StorageEr
     );
     store.db().enable_file_deletions().map_err(|error| explain(id, &error))?;
     drop(store);
-    let (copy, mut bytes) = (opened.map_err(|error| explain_open(id, &error))?, 0);
+    let copy = opened.map_err(|error| explain_open(id, &error))?;
+    let mut bytes = 0;
+
+    // Read every pair of each family. Pause between steps unless the verification is urgent.
     for family in Family::ALL {
         let mut cursor = copy.raw_iterator_cf_opt(
             copy.cf_handle(family_name(family)).ok_or(StorageError::Missing)?,

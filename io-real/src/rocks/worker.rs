@@ -101,7 +101,8 @@ fn remove(store: Option<RocksStore>, shard: &Path) -> io::Result<()> {
             thread::sleep(Duration::from_millis(5));
         }
     }
-    let (data, dropped) = (shard.join("data"), shard.join(DROPPED));
+    let data = shard.join("data");
+    let dropped = shard.join(DROPPED);
     if !data.exists() {
         return Ok(());
     }

@@ -97,7 +97,8 @@ impl AuditLog {
     pub fn open(folder: &Path, lost: Counter) -> io::Result<Self> {
         let mut writer = ChainWriter { folder: folder.into(), ..ChainWriter::default() };
         let is_torn = writer.resume()?;
-        let ((queue, inbox), unwritten) = (mpsc::channel(), Arc::<Unwritten>::default());
+        let (queue, inbox) = mpsc::channel();
+        let unwritten = Arc::<Unwritten>::default();
         let log = Self {
             queue: Some(queue),
             unwritten: Arc::clone(&unwritten),
@@ -144,7 +145,8 @@ impl AuditLog {
     /// Queues a record. Counts it as lost if its part of the queue is full.
     fn enqueue(&self, record: AuditRecord) {
         let Some(queue) = &self.queue else { return };
-        let ((unwritten, most), count) = (self.unwritten.of(&record), record.count);
+        let (unwritten, most) = self.unwritten.of(&record);
+        let count = record.count;
         let add = |waiting: usize| (waiting < most).then_some(waiting + 1);
         if unwritten.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err()
             || queue.send(Queued::Record(jiff::Timestamp::now(), Box::new(record))).is_err()
@@ -241,7 +243,10 @@ impl ChainWriter {
     fn run(&mut self, inbox: &Receiver<Queued>, unwritten: &Unwritten, lost: &Counter) {
         let mut reported = 0;
         while let Ok(first) = inbox.recv() {
-            let (mut lines, mut waiters, now) = (String::new(), Vec::new(), jiff::Timestamp::now());
+            // Gather the queued records, so that one write covers them all.
+            let mut lines = String::new();
+            let mut waiters = Vec::new();
+            let now = jiff::Timestamp::now();
             let mut counters = Vec::new();
             for queued in [first].into_iter().chain(inbox.try_iter().take(ATTEMPTS_MAX)) {
                 match queued {
@@ -252,12 +257,14 @@ impl ChainWriter {
                     Queued::Waiter(waiter) => waiters.push(waiter),
                 }
             }
+            // Record how many records were lost since the last write.
             let count = lost.get() - reported;
             if 0 < count {
                 tracing::error!(count, "audit records were lost");
                 lines += &self.line(now, &AuditRecord::new("lost", "", "", &count.to_string()));
                 reported += count;
             }
+            // Begin a new file on a new day.
             let today = self.folder.join(now.strftime("%Y-%m-%d").to_string());
             if self.day < today {
                 (self.day, self.end) = (today, 0);
@@ -269,6 +276,7 @@ impl ChainWriter {
                     thread::sleep(PAUSE * 10);
                 }
             }
+            // The records are written. Release their counters and the waiters.
             self.end += lines.len() as u64;
             for counter in counters {
                 counter.fetch_sub(1, Ordering::Relaxed);

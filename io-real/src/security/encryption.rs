@@ -109,6 +109,8 @@ impl DataKeys {
         if key_file.canonicalize()?.starts_with(data.canonicalize()?) {
             return Err("the key file must be outside the data directory".into());
         }
+
+        // Decrypt the stored data keys, or draw new ones for a new directory.
         let mut keys = [[0; KEY_BYTES]; 3];
         let is_stored = if is_encrypted {
             let opened = ring
@@ -124,6 +126,8 @@ impl DataKeys {
         } else {
             return Err("the data is not encrypted: restore a backup into a new cluster".into());
         };
+
+        // Store the keys if they are new, or were encrypted under a key other than the first.
         if !is_stored {
             write_durably(&stored, &ring.seal(NAME, keys.as_flattened())?)?;
             tracing::info!("the data keys are now stored under the first key of the key file");

@@ -140,6 +140,8 @@ impl TlsFiles {
                 "{authority_file} is no certificate of an authority: copy the cluster's ca.crt there"
             )
         };
+
+        // Parse the authority, the certificate and the key.
         let (authorities, trusted) = chain_of(authority).ok_or_else(no_authority)?;
         let (chain, mut subjects) = chain_of(certificate)
             .ok_or_else(|| renew(format!("{own_file} is no certificate in PEM format")))?;
@@ -152,22 +154,30 @@ impl TlsFiles {
             ))
         })?;
         let provider = self.provider(signer.algorithm())?;
+
+        // The key must belong to the certificate.
         if let Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) =
             CertifiedKey::new(chain.clone(), signer).keys_match()
         {
             return Err(renew(format!("{key_file} is not the key of {own_file}")).into());
         }
-        let (mut own, mut roots) = (subjects.swap_remove(0), RootCertStore::empty());
+
+        // The certificate is usable only until it or the last of its authorities expires.
+        let mut own_subject = subjects.swap_remove(0);
+        let mut roots = RootCertStore::empty();
         authorities.into_iter().try_for_each(|root| roots.add(root).map_err(|_| no_authority()))?;
-        own.expires = own.expires.min(trusted.iter().map(|root| root.expires).max().unwrap_or(0));
-        if own.expires < unix_seconds() {
+        own_subject.expires =
+            own_subject.expires.min(trusted.iter().map(|root| root.expires).max().unwrap_or(0));
+        if own_subject.expires < unix_seconds() {
             return Err(renew(format!("{own_file} or its authority has expired")).into());
         }
         let roots = Arc::new(roots);
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
                 .build()?;
-        if !own.cluster.is_empty() {
+
+        // A certificate that names a cluster must be signed by the authority.
+        if !own_subject.cluster.is_empty() {
             let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
             verified.map_err(|error| match error {
                 rustls::Error::InvalidCertificate(
@@ -176,13 +186,13 @@ impl TlsFiles {
                 other => renew(format!("{own_file} cannot be used ({})", explained(other))),
             })?;
         }
-        Ok(Checked { chain, key, provider, roots, verifier, certified: own })
+        Ok(Checked { chain, key, provider, roots, verifier, certified: own_subject })
     }
 }
 
 impl Credentials {
     fn new(files: &TlsFiles, texts: [String; 3]) -> Fallible<Self> {
-        let Checked { chain, key, provider, roots, verifier, certified: own } =
+        let Checked { chain, key, provider, roots, verifier, certified: certified_key } =
             files.check(&texts)?;
         let server = |protocol: &[u8], verifier| -> Fallible<_> {
             let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -210,7 +220,15 @@ impl Credentials {
         let mut scram = ScramServerAuth::new();
         let binding =
             scram.configure_certificate(texts[0].as_bytes()).ok().map(|()| Arc::new(scram));
-        Ok(Self { texts, certified: own, sql, api, peers, client: Arc::new(client), binding })
+        Ok(Self {
+            texts,
+            certified: certified_key,
+            sql,
+            api,
+            peers,
+            client: Arc::new(client),
+            binding,
+        })
     }
 }
 
@@ -325,7 +343,8 @@ impl Tls {
     }
 
     fn reload(&self) -> Fallible<()> {
-        let (old, texts) = (self.current(), self.files.read()?);
+        let old = self.current();
+        let texts = self.files.read()?;
         if texts == old.texts {
             return Ok(());
         }
@@ -344,7 +363,8 @@ impl Tls {
 
     /// Starts a thread that loads changed files, and sets `expiry` to the remaining seconds.
     pub fn watch(self: Arc<Self>, expiry: Gauge) -> io::Result<()> {
-        let (mut logged, mut warned_days) = (None, i64::MAX);
+        let mut logged = None;
+        let mut warned_days = i64::MAX;
         let run = move || loop {
             let problem = self.reload().err().map(explained);
             if problem.is_some() && problem != logged {

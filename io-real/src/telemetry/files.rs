@@ -66,11 +66,16 @@ pub fn open(folder: &Path, node: u32, lost: Counter) -> io::Result<()> {
     let names = [&format!("nodes/node-{node:03}"), "system", "error", "queries", "transactions"];
     let [mut all, mut system, mut errors, mut queries, mut transactions] =
         names.map(|name| RotatedFile { path: folder.join(format!("{name}.log")), open: None });
+
+    // A thread writes the files. The lines reach it through a bounded queue.
     let (queue, entries) = sync_channel(QUEUED_MAX);
     QUEUE.get_or_init(|| (queue, lost.clone()));
     let write = move |file: &mut RotatedFile, line: &[u8]| {
         _ = file.append(line, FILE_BYTES_MAX).inspect_err(|_| _ = lost.inc())
     };
+
+    // A log line goes to the node's file, and also to those of the core and of errors if it belongs there.
+    // A statement is written if it has failed or was slow, and so is the event of its transaction.
     let run = move || {
         for entry in entries {
             match entry {

@@ -52,7 +52,8 @@ impl TraceExporter {
     pub fn start(endpoint: &str, node: u32, lost: Counter) -> Fallible<Self> {
         // This fails if a provider is installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let (url, client) = (target(endpoint)?, reqwest::Client::builder().timeout(TIMEOUT));
+        let url = target(endpoint)?;
+        let client = reqwest::Client::builder().timeout(TIMEOUT);
         // The machine need not have any authorities then.
         let client =
             if url.scheme() == "http" { client.tls_certs_only([]) } else { client }.build()?;
@@ -61,9 +62,11 @@ impl TraceExporter {
             ("service.name", json!("shardforge")),
             ("service.instance.id", json!(format!("n{node}"))),
         ]);
-        let ((queue, mut records), failed) = (mpsc::channel(QUEUED_MAX), lost.clone());
+        let (queue, mut records) = mpsc::channel(QUEUED_MAX);
+        let failed = lost.clone();
         let export = async move {
-            let (mut batch, mut is_down) = (Vec::new(), false);
+            let mut batch = Vec::new();
+            let mut is_down = false;
             while let count @ 1.. = records.recv_many(&mut batch, BATCH_MAX).await {
                 let scope = json!({ "scope": { "name": "shardforge" }, "spans": Value::from_iter(batch.drain(..).flat_map(spans)) });
                 let body = json!({ "resourceSpans": [{ "resource": { "attributes": resource }, "scopeSpans": [scope] }] });
@@ -116,7 +119,10 @@ fn new_id() -> String {
 fn spans(statement: (StatementRecord, Mono)) -> Vec<Value> {
     let (record, ended) = statement;
     const KINDS: [u8; 3] = [1, 2, 3];
-    let ([internal, server, client], (parent, steps)) = (KINDS, record.trace.unwrap_or_default());
+    let [internal, server, client] = KINDS;
+    let (parent, steps) = record.trace.unwrap_or_default();
+
+    // Continue the client's trace, or begin a new one.
     let trace =
         parent.map_or_else(|| new_id() + &new_id(), |parent| format!("{:032x}", parent.trace));
     let span = |name: &str, kind: u8, parent: &Value, times: [Mono; 2], attributes: Value| {
@@ -129,6 +135,8 @@ fn spans(statement: (StatementRecord, Mono)) -> Vec<Value> {
             "startTimeUnixNano": start, "endTimeUnixNano": end, "attributes": attributes,
         })
     };
+
+    // The span of the statement is named after its first word.
     let facts = attributes([
         ("db.system.name", json!("postgresql")),
         ("db.namespace", json!(record.database)),
@@ -140,18 +148,20 @@ fn spans(statement: (StatementRecord, Mono)) -> Vec<Value> {
     ]);
     let verb = record
         .query
-        .split(|it: char| !it.is_alphabetic())
+        .split(|character: char| !character.is_alphabetic())
         .find(|word| !word.is_empty())
         .unwrap_or("statement");
     let parent = json!(parent.map(|parent| format!("{:016x}", parent.span)).unwrap_or_default());
     let mut all =
         vec![span(&verb.to_uppercase(), server, &parent, [record.began.mono, ended], facts)];
     all[0]["status"]["code"] = json!(if record.state.is_some() { 2 } else { 0 });
+
+    // Each step is a child span. A step with a target shard has the kind "client".
     for step in steps {
         let (shard, leader) = step.target.unzip();
         let facts = [
-            ("shardforge.shard", json!(shard.map(|it| it.0))),
-            ("shardforge.leader", json!(leader.flatten().map(|it| it.to_string()))),
+            ("shardforge.shard", json!(shard.map(|shard| shard.0))),
+            ("shardforge.leader", json!(leader.flatten().map(|leader| leader.to_string()))),
         ];
         all.push(span(
             step.name,

@@ -42,8 +42,8 @@ pub(super) async fn first_host<T>(
 ) -> Fallible<T> {
     let seconds = number(info, "connect_timeout", 10)?;
     let limit = Duration::from_secs(if seconds == 0 { u16::MAX } else { seconds }.into());
-    let (ports, mut reasons) =
-        (info.get("port").unwrap_or_default().split(',').cycle(), Vec::new());
+    let ports = info.get("port").unwrap_or_default().split(',').cycle();
+    let mut reasons = Vec::new();
     for (host, port) in
         info.get("host").ok_or("the connection string has no host")?.split(',').zip(ports)
     {
@@ -64,6 +64,7 @@ pub(super) async fn first_host<T>(
 }
 
 async fn dial(info: &ConnectionInfo, host: &str, port: u16) -> Fallible<Dialed> {
+    // The default mode is `prefer`, or `verify-full` with the root certificates of the system.
     let mode = info.get("sslmode").unwrap_or(if info.get("sslrootcert") == Some("system") {
         "verify-full"
     } else {
@@ -74,9 +75,11 @@ async fn dial(info: &ConnectionInfo, host: &str, port: u16) -> Fallible<Dialed> 
     } else if host.starts_with('/') {
         return Ok((Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await?), None));
     }
+
+    // Connect, and set the keepalive probes. A missing or zero setting of the probes means 10.
     let mut stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
-    let probe = |key| number(info, key, 0).map(|own| if own == 0 { 10 } else { own });
+    let probe = |key| number(info, key, 0).map(|value| if value == 0 { 10 } else { value });
     sockopt::set_socket_keepalive(&stream, number(info, "keepalives", 1)? != 0)?;
     sockopt::set_tcp_keepidle(&stream, Duration::from_secs(probe("keepalives_idle")?.into()))?;
     sockopt::set_tcp_keepintvl(&stream, Duration::from_secs(probe("keepalives_interval")?.into()))?;
@@ -84,6 +87,8 @@ async fn dial(info: &ConnectionInfo, host: &str, port: u16) -> Fallible<Dialed> 
     if mode == "disable" {
         return Ok((Box::new(stream), None));
     }
+
+    // Request TLS. The hash of the server's certificate is returned for channel binding.
     stream.write_all(&SSL_REQUEST).await?;
     match (stream.read_u8().await?, mode) {
         (b'S', _) => {
@@ -113,10 +118,14 @@ fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Whether a certificate has no alternative names, and this common name.
-fn has_only_name(own: &X509Certificate<'_>, name: &str) -> bool {
-    let common = own.subject().iter_common_name().next().and_then(|own| own.as_str().ok());
-    matches!(own.subject_alternative_name(), Ok(None))
-        && common.is_some_and(|own| own.eq_ignore_ascii_case(name))
+fn has_only_name(certificate: &X509Certificate<'_>, name: &str) -> bool {
+    let common = certificate
+        .subject()
+        .iter_common_name()
+        .next()
+        .and_then(|attribute| attribute.as_str().ok());
+    matches!(certificate.subject_alternative_name(), Ok(None))
+        && common.is_some_and(|common_name| common_name.eq_ignore_ascii_case(name))
 }
 
 fn tls_settings(info: &ConnectionInfo, mode: &str) -> Fallible<rustls::ClientConfig> {
@@ -132,8 +141,8 @@ fn tls_settings(info: &ConnectionInfo, mode: &str) -> Fallible<rustls::ClientCon
     };
     let provider = rustls::crypto::ring::default_provider();
     // Anyone can get a certificate from a public authority.
-    let checks_name =
-        mode == "verify-full" || info.get("sslrootcert").is_none_or(|own| own == "system");
+    let checks_name = mode == "verify-full"
+        || info.get("sslrootcert").is_none_or(|root_source| root_source == "system");
     let verifier = ModeVerifier {
         trusted,
         checks_name,
@@ -160,7 +169,7 @@ struct ModeVerifier {
 impl ServerCertVerifier for ModeVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _: &[u8],
@@ -168,16 +177,16 @@ impl ServerCertVerifier for ModeVerifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         if let Some(trusted) = &self.trusted {
             // The library refuses a server's certificate that is its own authority.
-            let listed = parse_x509_certificate(own)
+            let listed = parse_x509_certificate(certificate)
                 .ok()
-                .map(|own| own.1)
-                .filter(|parsed| trusted.contains(own) && parsed.validity().is_valid());
-            let (own, mut roots) =
-                (ParsedCertificate::try_from(own)?, rustls::RootCertStore::empty());
+                .map(|rest_and_certificate| rest_and_certificate.1)
+                .filter(|parsed| trusted.contains(certificate) && parsed.validity().is_valid());
+            let parsed_certificate = ParsedCertificate::try_from(certificate)?;
+            let mut roots = rustls::RootCertStore::empty();
             roots.add_parsable_certificates(trusted.clone());
             if listed.is_none() {
                 verify_server_cert_signed_by_trust_anchor(
-                    &own,
+                    &parsed_certificate,
                     &roots,
                     chain,
                     now,
@@ -185,8 +194,12 @@ impl ServerCertVerifier for ModeVerifier {
                 )?;
             }
             // The library checks the name constraints of an authority only for alternative names. So a common name counts only in a listed certificate.
-            if self.checks_name && !listed.is_some_and(|own| has_only_name(&own, &name.to_str())) {
-                verify_server_name(&own, name)?;
+            if self.checks_name
+                && !listed.is_some_and(|listed_certificate| {
+                    has_only_name(&listed_certificate, &name.to_str())
+                })
+            {
+                verify_server_name(&parsed_certificate, name)?;
             }
         }
         Ok(ServerCertVerified::assertion())
@@ -195,19 +208,19 @@ impl ServerCertVerifier for ModeVerifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, own, signed, &self.algorithms)
+        rustls::crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, own, signed, &self.algorithms)
+        rustls::crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {

@@ -19,17 +19,18 @@ pub(super) const READY: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
 /// Reads one small message, and no byte after it. Returns its type and its body. Fails for an ErrorResponse.
 pub async fn read_message(stream: &mut dyn Socket) -> Fallible<(u8, Vec<u8>)> {
-    let (kind, length) = (stream.read_u8().await?, stream.read_u32().await? as usize);
+    let kind = stream.read_u8().await?;
+    let length = stream.read_u32().await? as usize;
     let mut body = vec![
         0;
         length
             .checked_sub(4)
-            .filter(|own| *own < MESSAGE_BYTES_MAX)
+            .filter(|body_length| *body_length < MESSAGE_BYTES_MAX)
             .ok_or("the server has sent an invalid message")?
     ];
     stream.read_exact(&mut body).await?;
     if kind == b'E' {
-        let text = body.split(|own| *own == 0).find_map(|own| own.strip_prefix(b"M"));
+        let text = body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(b"M"));
         return Err(format!("{:.1000}", String::from_utf8_lossy(text.unwrap_or_default())).into());
     }
     Ok((kind, body))
@@ -46,19 +47,20 @@ pub async fn log_in(info: &ConnectionInfo) -> Fallible<Box<dyn Socket>> {
 
 /// Returns a stream on which a client continues a connection after its own start-up message, which is dropped.
 pub fn for_client(mut server: Box<dyn Socket>) -> impl Socket {
-    let (theirs, mut own) = tokio::io::duplex(MESSAGE_BYTES_MAX);
+    let (theirs, mut local_end) = tokio::io::duplex(MESSAGE_BYTES_MAX);
     tokio::spawn(async move {
-        let length = own.read_u32().await? as usize;
-        own.read_exact(&mut vec![0; length - 4]).await?;
-        own.write_all(READY).await?;
-        tokio::io::copy_bidirectional(&mut own, &mut server).await
+        let length = local_end.read_u32().await? as usize;
+        local_end.read_exact(&mut vec![0; length - 4]).await?;
+        local_end.write_all(READY).await?;
+        tokio::io::copy_bidirectional(&mut local_end, &mut server).await
     });
     theirs
 }
 
 /// Waits for ReadyForQuery. Fails unless the server matches `target_session_attrs`.
 async fn check_session(info: &ConnectionInfo, stream: &mut dyn Socket) -> Fallible<()> {
-    let (mut is_standby, mut is_read_only) = (false, false);
+    let mut is_standby = false;
+    let mut is_read_only = false;
     while let (kind, body) = read_message(stream).await?
         && kind != b'Z'
     {
@@ -82,8 +84,11 @@ async fn authenticate(
         "require" => (hash, true),
         _ => return Err("channel_binding is invalid".into()),
     };
-    let (user, mut out, mut scram) =
-        (info.get("user").unwrap_or("postgres"), BytesMut::new(), None);
+
+    // Begin with the start-up message. A missing password is an error only if the server requests one.
+    let user = info.get("user").unwrap_or("postgres");
+    let mut out = BytesMut::new();
+    let mut scram = None;
     let password = info.get("password").map(str::as_bytes).ok_or("the server needs a password");
     let optional = ["options", "application_name", "replication"]
         .into_iter()
@@ -92,6 +97,9 @@ async fn authenticate(
         optional.chain([("user", user), ("database", info.get("dbname").unwrap_or(user))]),
         &mut out,
     )?;
+
+    // Answer each authentication request. Its code is 0 for success, 3 for a plain password, 5 for MD5,
+    // and 10 to 12 for the steps of SCRAM.
     loop {
         stream.write_all(&out.split()).await?;
         stream.flush().await?;
@@ -101,8 +109,8 @@ async fn authenticate(
             (b'R', [10, offers @ ..], None)
                 if hash.is_some()
                     && offers
-                        .split(|own| *own == 0)
-                        .any(|own| own == SCRAM_SHA_256_PLUS.as_bytes()) =>
+                        .split(|byte| *byte == 0)
+                        .any(|mechanism| mechanism == SCRAM_SHA_256_PLUS.as_bytes()) =>
             {
                 let binding = ChannelBinding::tls_server_end_point(hash.take().unwrap_or_default());
                 frontend::sasl_initial_response(
@@ -129,10 +137,12 @@ async fn authenticate(
                     &mut out,
                 )?;
             }
-            (b'R', [11, data @ ..], Some(own)) => {
-                own.update(data).and_then(|()| frontend::sasl_response(own.message(), &mut out))?
+            (b'R', [11, data @ ..], Some(exchange)) => exchange
+                .update(data)
+                .and_then(|()| frontend::sasl_response(exchange.message(), &mut out))?,
+            (b'R', [12, data @ ..], Some(exchange)) => {
+                scram = exchange.finish(data).map(|()| None)?
             }
-            (b'R', [12, data @ ..], Some(own)) => scram = own.finish(data).map(|()| None)?,
             _ => return Err("the server needs an unsupported kind of login".into()),
         }
     }

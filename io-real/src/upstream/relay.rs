@@ -61,9 +61,9 @@ impl Upstreams {
             (UpstreamCall::Open(info), None) if self.0.len() < CONNECTIONS_MAX => {
                 drop(self.0.insert(number, start(info)))
             }
-            (UpstreamCall::Receive, Some(own)) => return drop(own.reads.try_send(answer)),
-            (UpstreamCall::Send(bytes), Some(own))
-                if own.writes.try_send(bytes.clone()).is_ok() => {}
+            (UpstreamCall::Receive, Some(relay)) => return drop(relay.reads.try_send(answer)),
+            (UpstreamCall::Send(bytes), Some(relay))
+                if relay.writes.try_send(bytes.clone()).is_ok() => {}
             (UpstreamCall::Receive, None) => return,
             _ => drop(self.0.remove(&number)), // it is closed, or the server does not read
         }
@@ -72,8 +72,9 @@ impl Upstreams {
 }
 
 fn start(info: ConnectionInfo) -> Relay {
-    let ((writes, unsent), (reads, mut waiting), (_open, closed)) =
-        (mpsc::channel(UNSENT_MAX), mpsc::channel::<Answer>(1), oneshot::channel());
+    let (writes, unsent) = mpsc::channel(UNSENT_MAX);
+    let (reads, mut waiting) = mpsc::channel::<Answer>(1);
+    let (_open, closed) = oneshot::channel();
     let run = move || {
         let serve = async {
             let mut next = waiting.recv().await;

@@ -81,9 +81,13 @@ fn viewed_bytes<'a>(
     rows: usize,
     body: &[u8],
 ) -> Option<usize> {
-    let (mut nodes, mut places) = (wire.nodes()?.iter(), wire.buffers()?.iter());
+    let mut nodes = wire.nodes()?.iter();
+    let mut places = wire.buffers()?.iter();
     let mut counts = wire.variadicBufferCounts().into_iter().flatten();
-    let (mut left, mut viewed) = (body.len(), 0usize);
+    let mut left = body.len();
+    let mut viewed = 0usize;
+
+    // Take the next buffer. Each must be within the body, and together they cannot be larger than it.
     let mut buffer = || {
         let place = places.next()?;
         let length = usize::try_from(place.length()).ok()?;
@@ -96,14 +100,18 @@ fn viewed_bytes<'a>(
         if *ty == ArrowType::Null {
             continue;
         }
-        let (validity, first) = (buffer()?, buffer()?);
+        // Each other column has a validity bitmap and a buffer of values, offsets or views.
+        let validity = buffer()?;
+        let first = buffer()?;
         if 0 < nulls && validity.len() < rows.div_ceil(8) {
             return None;
         }
+        // Strings have one further buffer, and views have as many as the message declares.
         let further = match ty {
             ArrowType::Utf8View | ArrowType::BinaryView => {
                 let views = first.as_chunks::<16>().0.iter();
-                let lengths = views.map(|it| u32::from_le_bytes([it[0], it[1], it[2], it[3]]));
+                let lengths =
+                    views.map(|view| u32::from_le_bytes([view[0], view[1], view[2], view[3]]));
                 viewed = lengths.fold(viewed, |sum, length| sum.saturating_add(length as usize));
                 usize::try_from(counts.next()?).ok()?
             }

@@ -49,7 +49,7 @@ impl ArrowWriter {
     pub fn new(columns: &[FieldDescription]) -> Result<Self, SqlError> {
         let schema = Arc::new(Schema::new(Vec::from_iter(columns.iter().map(field))));
         let stream = StreamWriter::try_new(Vec::new(), &schema).map_err(internal)?;
-        let columns = schema.fields().iter().map(|it| Column::new(it.data_type().clone(), 0));
+        let columns = schema.fields().iter().map(|field| Column::new(field.data_type().clone(), 0));
         Ok(Self { columns: columns.collect(), schema, stream, rows: 0, bytes: 0 })
     }
 
@@ -178,7 +178,8 @@ impl Column {
             }
             ArrowType::Interval(_) => {
                 let nanos = value.try_get_i64().ok()?.checked_mul(1_000)?;
-                let (days, months) = (value.try_get_i32().ok()?, value.try_get_i32().ok()?);
+                let days = value.try_get_i32().ok()?;
+                let months = value.try_get_i32().ok()?;
                 values.push(IntervalMonthDayNano::new(months, days, nanos));
             }
             ArrowType::FixedSizeBinary(_) => values.extend_from_slice(value.get(..16)?),
@@ -206,7 +207,8 @@ impl Column {
     fn finish(&mut self) -> Result<ArrayRef, ArrowError> {
         let next = Self::new(self.ty.clone(), self.values.len());
         let Self { ty, values, offsets, mut nulls } = std::mem::replace(self, next);
-        let (values, nulls) = (Buffer::from(values), nulls.finish());
+        let values = Buffer::from(values);
+        let nulls = nulls.finish();
         let offsets = OffsetBuffer::new(offsets.into());
         let primitive = match ty {
             ArrowType::Int16 => primitive::<Int16Type>,
@@ -243,14 +245,16 @@ fn primitive<T: ArrowPrimitiveType>(
 
 /// Returns a binary `numeric` in units of its last place. Returns `None` for NaN, and if it has too many digits.
 fn decimal(mut value: &[u8], digits: u8, scale: i8) -> Option<i128> {
-    let (_count, weight) = (value.try_get_u16().ok()?, value.try_get_i16().ok()?);
+    let _count = value.try_get_u16().ok()?;
+    let weight = value.try_get_i16().ok()?;
     let sign = match value.try_get_u32().ok()? >> 16 {
         0 => 1,
         0x4000 => -1,
         _ => return None, // NaN and the infinities
     };
     // Each group has four digits. `place` is the power of ten of the group before the next one.
-    let (mut units, mut place) = (0i128, 4 * (i32::from(weight) + 1) + i32::from(scale));
+    let mut units = 0i128;
+    let mut place = 4 * (i32::from(weight) + 1) + i32::from(scale);
     while let Ok(group) = value.try_get_u16() {
         let kept = place.clamp(0, 4) as u32;
         let dropped = 10u16.pow(4 - kept);

@@ -16,12 +16,15 @@ pub fn load(data: &[u8]) {
 
 /// Returns the first rows of each column of each batch, for each type that takes the column.
 fn rows(data: &[u8], piece_bytes: usize) -> Result<Vec<u8>, SqlError> {
-    let (mut reader, mut out) = (BatchReader::new(BYTES_MAX), Vec::new());
+    let mut reader = BatchReader::new(BYTES_MAX);
+    let mut out = Vec::new();
     for piece in data.chunks(piece_bytes) {
         reader.push(piece);
         while let Some(batch) = reader.next_batch()? {
             let single = (0..batch.num_columns()).filter_map(|at| batch.project(&[at]).ok());
-            for (batch, type_oid) in single.flat_map(|it| TYPE_OIDS.map(|oid| (it.clone(), oid))) {
+            for (batch, type_oid) in
+                single.flat_map(|projected| TYPE_OIDS.map(|oid| (projected.clone(), oid)))
+            {
                 let column = FieldDescription {
                     name: String::new(),
                     table_oid: 0,

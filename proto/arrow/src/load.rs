@@ -40,9 +40,11 @@ impl RowEncoder {
         let mut encoder =
             Self { targets: targets.collect(), writers: Vec::new(), left: 0..0, rows: 0 };
         let empty =
-            Vec::from_iter(schema.fields().iter().map(|it| new_empty_array(it.data_type())));
+            Vec::from_iter(schema.fields().iter().map(|field| new_empty_array(field.data_type())));
         encoder.choose_writers(&empty)?;
-        out.extend(binary_header(&Vec::from_iter(encoder.writers.iter().map(|it| it.is_text))));
+        out.extend(binary_header(&Vec::from_iter(
+            encoder.writers.iter().map(|writer| writer.is_text),
+        )));
         Ok(encoder)
     }
 

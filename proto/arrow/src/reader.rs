@@ -88,6 +88,7 @@ impl BatchReader {
                     "a message lacks its marker (is this a file, and no stream?)",
                 ));
             }
+            // A message begins with a marker and the length of its metadata. A length of zero ends the stream.
             let length = (&self.held[4..]).get_u32_le() as usize;
             if length == 0 {
                 self.schema.as_ref().ok_or_else(|| malformed("the schema is missing"))?;
@@ -97,6 +98,7 @@ impl BatchReader {
             } else if METADATA_BYTES_MAX < length {
                 return Err(too_large("the metadata of a message", METADATA_BYTES_MAX));
             }
+            // The metadata contains the length of the body. Wait until the whole message has arrived.
             let start = PREFIX_BYTES + length;
             let Some(metadata) = self.held.get(PREFIX_BYTES..start) else { return Ok(None) };
             let body = usize::try_from(check::message(metadata)?.bodyLength()).ok();
@@ -121,6 +123,7 @@ impl BatchReader {
     ) -> Result<Option<RecordBatch>, SqlError> {
         let empty = || malformed("a message is empty");
         match (message.header_type(), self.schema.clone()) {
+            // The schema comes first and only once. It declares the dictionaries.
             (MessageHeader::Schema, None) => {
                 let wire = message.header_as_schema().ok_or_else(empty)?;
                 let schema = check::schema(wire)?;
@@ -135,6 +138,7 @@ impl BatchReader {
                 self.schema = Some(Arc::new(schema));
                 Ok(None)
             }
+            // Each batch is checked before the library decodes it.
             (MessageHeader::DictionaryBatch, Some(schema)) => {
                 let wire = message.header_as_dictionary_batch().ok_or_else(empty)?;
                 self.admit_dictionary(wire, body)?;
@@ -144,7 +148,7 @@ impl BatchReader {
             }
             (MessageHeader::RecordBatch, Some(schema)) => {
                 let wire = message.header_as_record_batch().ok_or_else(empty)?;
-                check::batch(wire, schema.fields().iter().map(|it| it.data_type()), body)?;
+                check::batch(wire, schema.fields().iter().map(|field| field.data_type()), body)?;
                 read_record_batch(body, wire, schema, &self.dictionaries, None, &message.version())
                     .map(Some)
                     .map_err(malformed)

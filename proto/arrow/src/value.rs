@@ -96,19 +96,27 @@ macro_rules! copied {
 
 /// Returns the sink for the binary form of a type, if there is one for the array.
 fn binary(array: &dyn Array, ty: &DataType) -> Option<Sink> {
+    // Arrow counts time from 1970, and the binary forms count it from 2000.
     let moments = || Some((moments(array)?, i128::from(EPOCH_MICROS), i128::from(DAY_MICROS)));
     Some(match ty {
-        DataType::Bool => sink(booleans(array)?, |it| Some([u8::from(it)])),
-        DataType::Int2 => sink(whole(array)?, |it| Some(i16::try_from(it).ok()?.to_be_bytes())),
-        DataType::Int4 => sink(whole(array)?, |it| Some(i32::try_from(it).ok()?.to_be_bytes())),
-        DataType::Int8 => sink(whole(array)?, |it| Some(i64::try_from(it).ok()?.to_be_bytes())),
+        DataType::Bool => sink(booleans(array)?, |value| Some([u8::from(value)])),
+        DataType::Int2 => {
+            sink(whole(array)?, |number| Some(i16::try_from(number).ok()?.to_be_bytes()))
+        }
+        DataType::Int4 => {
+            sink(whole(array)?, |number| Some(i32::try_from(number).ok()?.to_be_bytes()))
+        }
+        DataType::Int8 => {
+            sink(whole(array)?, |number| Some(i64::try_from(number).ok()?.to_be_bytes()))
+        }
         DataType::Float4 => sink(floats(array)?, |wide| {
             let narrow = wide as f32;
+            // A value must not overflow to infinity or underflow to zero.
             let is_kept =
                 narrow.is_finite() == wide.is_finite() && (narrow == 0.0) == (wide == 0.0);
             is_kept.then_some(narrow.to_be_bytes())
         }),
-        DataType::Float8 => sink(floats(array)?, |it| Some(it.to_be_bytes())),
+        DataType::Float8 => sink(floats(array)?, |number| Some(number.to_be_bytes())),
         DataType::Bytea | DataType::Uuid => bytes(array)?,
         // The smallest and the largest value would be read as infinite.
         DataType::Date => {
@@ -126,7 +134,9 @@ fn binary(array: &dyn Array, ty: &DataType) -> Option<Sink> {
                 (i64::MIN < micros && micros < i64::MAX).then_some(micros.to_be_bytes())
             })
         }
-        DataType::Time => sink(times(array)?, |it| Some(i64::try_from(it).ok()?.to_be_bytes())),
+        DataType::Time => {
+            sink(times(array)?, |micros| Some(i64::try_from(micros).ok()?.to_be_bytes()))
+        }
         DataType::Interval => sink(intervals(array)?, |(months, days, micros)| {
             let mut bytes = [0; 16];
             let mut out = &mut bytes[..];
@@ -169,19 +179,19 @@ fn numerals(array: &dyn Array, ty: &DataType) -> Option<Sink> {
     }
     Some(match *array.data_type() {
         ArrowType::Boolean => shown(booleans(array)?),
-        ArrowType::Float32 => shown(source::<Float32Type, _>(array, |it| it)),
+        ArrowType::Float32 => shown(source::<Float32Type, _>(array, |number| number)),
         ArrowType::Float16 | ArrowType::Float64 => shown(floats(array)?),
         ArrowType::Decimal32(_, scale) => {
-            scaled(shown(source::<Decimal32Type, _>(array, |it| it)), scale)
+            scaled(shown(source::<Decimal32Type, _>(array, |unscaled| unscaled)), scale)
         }
         ArrowType::Decimal64(_, scale) => {
-            scaled(shown(source::<Decimal64Type, _>(array, |it| it)), scale)
+            scaled(shown(source::<Decimal64Type, _>(array, |unscaled| unscaled)), scale)
         }
         ArrowType::Decimal128(_, scale) => {
-            scaled(shown(source::<Decimal128Type, _>(array, |it| it)), scale)
+            scaled(shown(source::<Decimal128Type, _>(array, |unscaled| unscaled)), scale)
         }
         ArrowType::Decimal256(_, scale) => {
-            scaled(shown(source::<Decimal256Type, _>(array, |it| it)), scale)
+            scaled(shown(source::<Decimal256Type, _>(array, |unscaled| unscaled)), scale)
         }
         _ => shown(integers(array)?),
     })
@@ -229,7 +239,7 @@ fn integers(array: &dyn Array) -> Option<Source<i128>> {
 fn whole(array: &dyn Array) -> Option<Source<i128>> {
     integers(array).or_else(|| {
         let floats = floats(array)?;
-        let whole = |it: f64| if it.fract() == 0.0 { it as i128 } else { i128::MAX };
+        let whole = |number: f64| if number.fract() == 0.0 { number as i128 } else { i128::MAX };
         Some(Box::new(move |row| whole(floats(row))))
     })
 }
@@ -238,7 +248,7 @@ fn floats(array: &dyn Array) -> Option<Source<f64>> {
     Some(match array.data_type() {
         ArrowType::Float16 => source::<Float16Type, _>(array, f64::from),
         ArrowType::Float32 => source::<Float32Type, _>(array, f64::from),
-        ArrowType::Float64 => source::<Float64Type, _>(array, |it| it),
+        ArrowType::Float64 => source::<Float64Type, _>(array, |number| number),
         _ => return None,
     })
 }
@@ -268,7 +278,7 @@ where
 fn moments(array: &dyn Array) -> Option<Source<i128>> {
     Some(match *array.data_type() {
         ArrowType::Date32 => {
-            source::<Date32Type, _>(array, |it| i128::from(it) * i128::from(DAY_MICROS))
+            source::<Date32Type, _>(array, |days| i128::from(days) * i128::from(DAY_MICROS))
         }
         ArrowType::Date64 => micros::<Date64Type>(array, TimeUnit::Millisecond),
         ArrowType::Timestamp(unit, _) => match unit {
@@ -304,13 +314,13 @@ fn intervals(array: &dyn Array) -> Option<Source<(i32, i32, i128)>> {
             source::<IntervalYearMonthType, _>(array, |months| (months, 0, 0))
         }
         ArrowType::Interval(IntervalUnit::DayTime) => {
-            source::<IntervalDayTimeType, _>(array, |it| {
-                (0, it.days, i128::from(it.milliseconds) * 1_000)
+            source::<IntervalDayTimeType, _>(array, |interval| {
+                (0, interval.days, i128::from(interval.milliseconds) * 1_000)
             })
         }
         ArrowType::Interval(IntervalUnit::MonthDayNano) => {
-            source::<IntervalMonthDayNanoType, _>(array, |it| {
-                (it.months, it.days, micros_of_nanos(it.nanoseconds))
+            source::<IntervalMonthDayNanoType, _>(array, |interval| {
+                (interval.months, interval.days, micros_of_nanos(interval.nanoseconds))
             })
         }
         ArrowType::Duration(unit) => {

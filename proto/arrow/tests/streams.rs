@@ -10,14 +10,16 @@ use shardforge_core::base::error::SqlError;
 fn streams() -> Vec<Vec<u8>> {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/bulk_load");
     let paths = fs::read_dir(corpus).unwrap().map(|entry| entry.unwrap().path());
-    let streams = paths.filter(|path| path.extension().is_some_and(|it| it == "arrows"));
+    let streams =
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "arrows"));
     let streams = Vec::from_iter(streams.map(|path| fs::read(path).unwrap()));
     assert!(3 < streams.len());
     streams
 }
 
 fn rows(stream: &[u8], bytes_max: usize) -> Result<usize, SqlError> {
-    let (mut reader, mut rows) = (BatchReader::new(bytes_max), 0);
+    let mut reader = BatchReader::new(bytes_max);
+    let mut rows = 0;
     reader.push(stream);
     while let Some(batch) = reader.next_batch()? {
         rows += batch.num_rows();

@@ -111,7 +111,7 @@ pub enum Compression {
 impl Compression {
     /// Returns the compression of a name in lower case.
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Gzip, Self::Lz4].into_iter().find(|own| own.name() == name)
+        [Self::Gzip, Self::Lz4].into_iter().find(|compression| compression.name() == name)
     }
 
     /// Returns its name in a header.
@@ -137,7 +137,8 @@ impl Compression {
     ///
     /// 54000 as soon as it has more than `bytes_max`; 08P01 if it is malformed.
     pub fn decompress(self, mut body: &[u8], bytes_max: usize) -> Result<Bytes, SqlError> {
-        let (mut plain, most) = (Vec::new(), bytes_max as u64 + 1);
+        let mut plain = Vec::new();
+        let most = bytes_max as u64 + 1;
         let read = match self {
             Self::Gzip => {
                 flate2::bufread::GzDecoder::new(&mut body).take(most).read_to_end(&mut plain)

@@ -87,7 +87,8 @@ pub fn shortened_error(error: SqlError) -> v1::Error {
 
 /// Converts an error to the end of a gRPC call.
 pub fn status(error: SqlError) -> Status {
-    let (code, wire) = (codes(&error).0, shortened_error(error));
+    let code = codes(&error).0;
+    let wire = shortened_error(error);
     let mut status = Status::new(code, format!("{}: {}", wire.code, wire.message));
     if let Ok(state) = wire.code.parse() {
         status.metadata_mut().insert("sqlstate", state);

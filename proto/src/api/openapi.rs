@@ -104,6 +104,8 @@ pub fn document() -> String {
         FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default().file.pop().unwrap_or_default();
     let parameter = |place: &str, name: &str| json!({ "in": place, "name": name, "required": place == "path", "schema": { "type": "string" } });
     let mut paths = json!({});
+
+    // Describe each operation with its request and its responses.
     for [method, path, request, response, summary] in OPERATIONS {
         let mut operation = json!({ "summary": summary, "operationId": path.replace("/{id}", "").replace('/', "_") });
         operation["responses"]["200"] =
@@ -113,6 +115,7 @@ pub fn document() -> String {
         if !request.is_empty() {
             operation["requestBody"]["content"] = content(request);
         }
+        // Add the parameters and the media types that only some paths have.
         match path {
             "query" => {
                 operation["responses"]["200"]["content"][Encoding::Json.media_type(true)]["schema"] =

@@ -85,7 +85,9 @@ pub fn result_set(
     v1::ResultSet {
         columns: columns.collect(),
         rows: rows.collect(),
-        command: tag.trim_end_matches(|it: char| it == ' ' || it.is_ascii_digit()).to_owned(),
+        command: tag
+            .trim_end_matches(|character: char| character == ' ' || character.is_ascii_digit())
+            .to_owned(),
         row_count: tag.rsplit_once(' ').and_then(|(_, count)| count.parse().ok()),
         notices: notices.collect(),
     }

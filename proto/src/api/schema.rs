@@ -72,6 +72,7 @@ pub fn response(answer: &ApiAnswer) -> v1::SchemaResponse {
         for row in result.rows.iter().flat_map(fields) {
             let mut row =
                 row.map(|value| value.map(|bytes| String::from_utf8_lossy(bytes).into_owned()));
+            // Each row begins with the schema and the name of its table. The other fields depend on the query.
             let [schema, name, first] = [(); 3].map(|()| row.next().flatten().unwrap_or_default());
             let [second, third, default_value] = [(); 3].map(|()| row.next().flatten());
             let table = tables.entry((schema.clone(), name.clone())).or_insert(v1::Table {
@@ -79,11 +80,12 @@ pub fn response(answer: &ApiAnswer) -> v1::SchemaResponse {
                 name,
                 ..Default::default()
             });
+            // The results have the order of `QUERIES`: tables, columns, constraints, indexes and sources.
             match query {
                 0 => (table.kind, table.definition) = (first, second),
                 1 => {
-                    let (type_name, nullable) =
-                        (second.unwrap_or_default(), third.as_deref() != Some("t"));
+                    let type_name = second.unwrap_or_default();
+                    let nullable = third.as_deref() != Some("t");
                     table.columns.push(v1::TableColumn {
                         name: first,
                         type_name,

@@ -100,8 +100,8 @@ fn shard_to_wire(shard: ShardStatus) -> v1::ShardStatus {
         match_index: replica.match_index,
         applied_index: replica.applied_index,
         lag_entries: replica.lag_entries,
-        snapshot_sent_bytes: replica.snapshot.map(|it| it.sent_bytes),
-        snapshot_left_bytes: replica.snapshot.and_then(|it| it.left_bytes),
+        snapshot_sent_bytes: replica.snapshot.map(|transfer| transfer.sent_bytes),
+        snapshot_left_bytes: replica.snapshot.and_then(|transfer| transfer.left_bytes),
     });
     let to = shard.moving_to.unwrap_or_default();
     let targets = to.all().into_iter().map(|node| {
@@ -129,7 +129,8 @@ fn shard_to_wire(shard: ShardStatus) -> v1::ShardStatus {
 /// 08P01 for a value outside of its range.
 pub fn from_wire(status: v1::ClusterStatusResponse) -> Result<ClusterStatus, SqlError> {
     let alarms = status.alarms.into_iter();
-    let alarms = alarms.map(|it| node_id(it.node_id, it.generation).map(|node| (node, it.text)));
+    let alarms =
+        alarms.map(|alarm| node_id(alarm.node_id, alarm.generation).map(|node| (node, alarm.text)));
     let key = |v1::ConfiguredKey { name, value, source, needs_restart, pending }| ConfiguredKey {
         name,
         value,
@@ -167,19 +168,21 @@ fn node_from_wire(node: v1::NodeStatus) -> Result<NodeStatus, SqlError> {
 }
 
 fn shard_from_wire(shard: v1::ShardStatus) -> Result<ShardStatus, SqlError> {
-    let replicas = shard.replicas.into_iter().map(|it| {
-        let left_bytes = it.snapshot_left_bytes;
-        node_id(it.node_id, it.generation).map(|node| ReplicaStatus {
+    let replicas = shard.replicas.into_iter().map(|replica| {
+        let left_bytes = replica.snapshot_left_bytes;
+        node_id(replica.node_id, replica.generation).map(|node| ReplicaStatus {
             node,
-            role: it.role,
-            match_index: it.match_index,
-            applied_index: it.applied_index,
-            lag_entries: it.lag_entries,
-            snapshot: it
+            role: replica.role,
+            match_index: replica.match_index,
+            applied_index: replica.applied_index,
+            lag_entries: replica.lag_entries,
+            snapshot: replica
                 .snapshot_sent_bytes
                 .map(|sent_bytes| TransferStatus { sent_bytes, left_bytes }),
         })
     });
+
+    // The targets of a move arrive as one list. Divide them into voters and learners.
     let mut moving_to = None::<Replicas>;
     for target in shard.move_targets {
         let to = moving_to.get_or_insert_default();

@@ -129,7 +129,8 @@ impl Decoder {
                 Ok(Some(Frontend::EncryptionWanted))
             }
             CANCEL_REQUEST => {
-                let (process, secret) = (body.u32()?, body.u32()?);
+                let process = body.u32()?;
+                let secret = body.u32()?;
                 Ok(Some(Frontend::Cancel(ClientRequest::Cancel { process, secret })))
             }
             version => {
@@ -142,7 +143,8 @@ impl Decoder {
 }
 
 fn decode_parameters(version: u32, mut body: Reader<'_>) -> Result<Frontend, ProtocolError> {
-    let (major, minor) = ((version >> 16) as u16, version as u16);
+    let major = (version >> 16) as u16;
+    let minor = version as u16;
     if major != VERSION_MAJOR {
         return Err(ProtocolError {
             state: sqlstate::FEATURE_NOT_SUPPORTED,
@@ -151,8 +153,12 @@ fn decode_parameters(version: u32, mut body: Reader<'_>) -> Result<Frontend, Pro
             ),
         });
     }
-    let (mut user, mut database) = (String::new(), String::new());
-    let (mut parameters, mut unknown_options) = (Vec::new(), Vec::new());
+
+    // Read pairs of a name and a value, up to an empty name. Names with `_pq_.` are options of the protocol.
+    let mut user = String::new();
+    let mut database = String::new();
+    let mut parameters = Vec::new();
+    let mut unknown_options = Vec::new();
     loop {
         let name = text(&mut body)?;
         if name.is_empty() {
@@ -173,6 +179,8 @@ fn decode_parameters(version: u32, mut body: Reader<'_>) -> Result<Frontend, Pro
             message: "no PostgreSQL user name specified in startup packet".into(),
         });
     }
+
+    // A newer minor version or an unknown option is answered with NegotiateProtocolVersion.
     let negotiate = (minor != 0 || !unknown_options.is_empty()).then_some(unknown_options);
     let request = ClientRequest::Startup { user, database, parameters };
     Ok(Frontend::Startup { request, negotiate })
@@ -247,7 +255,8 @@ fn plain_message(kind: u8, mut body: Reader<'_>) -> Result<ClientRequest, Protoc
 }
 
 fn parse(body: &mut Reader<'_>) -> Result<ClientRequest, ProtocolError> {
-    let (name, sql) = (text(body)?, string(body)?);
+    let name = text(body)?;
+    let sql = string(body)?;
     let count = checked_count(body, 4)?;
     let mut parameter_types = Vec::with_capacity(count);
     for _ in 0..count {
@@ -270,7 +279,8 @@ fn with_statement(sql: &[u8], message: impl FnOnce(String) -> ClientRequest) -> 
 
 fn bind(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
     let mut body = Reader::new(message);
-    let (portal, statement) = (text(&mut body)?, text(&mut body)?);
+    let portal = text(&mut body)?;
+    let statement = text(&mut body)?;
     let parameter_formats = formats(&mut body)?;
     let parameters = values(&mut body, message)?;
     let result_formats = formats(&mut body)?;
@@ -280,8 +290,10 @@ fn bind(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
 
 fn function_call(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
     let mut body = Reader::new(message);
-    let (function, formats) = (body.u32()?, formats(&mut body)?);
-    let (arguments, result_format) = (values(&mut body, message)?, format_code(&mut body)?);
+    let function = body.u32()?;
+    let formats = formats(&mut body)?;
+    let arguments = values(&mut body, message)?;
+    let result_format = format_code(&mut body)?;
     finish(&body)?;
     Ok(ClientRequest::FunctionCall { function, formats, arguments, result_format })
 }

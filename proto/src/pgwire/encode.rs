@@ -208,6 +208,7 @@ fn error_fields(
             out.put_u8(code);
             put_encoded(out, text, encoding);
         };
+        // Each field is a code byte and a text. A zero byte ends the list.
         field(b'S', severity);
         field(b'V', severity);
         field(b'C', error.state.as_str());

@@ -20,7 +20,9 @@ fn encoded(reply: &ClientReply) -> BytesMut {
 /// Decodes all messages with the reference implementation, which must also encode them to the same bytes.
 fn read_by_reference(bytes: &BytesMut) -> Vec<Reference> {
     let context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
-    let (mut rest, mut messages, mut again) = (bytes.clone(), Vec::new(), BytesMut::new());
+    let mut rest = bytes.clone();
+    let mut messages = Vec::new();
+    let mut again = BytesMut::new();
     while let Some(message) = Reference::decode(&mut rest, &context).unwrap() {
         message.encode(&mut again).unwrap();
         messages.push(message);
@@ -116,7 +118,8 @@ fn a_changed_result_names_the_routine_that_drivers_expect() {
 
 #[test]
 fn a_notification_has_its_sender() {
-    let (channel, payload) = ("jobs".to_owned(), "7".to_owned());
+    let channel = "jobs".to_owned();
+    let payload = "7".to_owned();
     let notification = Notification { channel, payload }.into();
     let read = read_by_reference(&encoded(&ClientReply::Notification { process: 9, notification }));
     let text = format!("{read:?}");
@@ -206,7 +209,8 @@ fn row_body(values: &[Option<Vec<u8>>]) -> Vec<u8> {
 
 #[test]
 fn a_report_of_the_client_encoding_applies_to_later_messages() {
-    let (mut encoding, mut out) = (Encoding::UTF8, BytesMut::new());
+    let mut encoding = Encoding::UTF8;
+    let mut out = BytesMut::new();
     let report = ClientReply::ParameterStatus("client_encoding".into(), "LATIN1".into());
     encode_for(&report, &mut encoding, &mut BytesMut::new());
     let other = ClientReply::ParameterStatus("a".into(), "ä€".into());

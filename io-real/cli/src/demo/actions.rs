@@ -83,13 +83,16 @@ impl Stage {
                 Condition::Paused => "paused",
                 Condition::Stopped => "stopped",
             };
-            let (number, port, console) = (member.number, member.sql.port(), member.console());
+            let number = member.number;
+            let port = member.sql.port();
+            let console = member.console();
             let line = format!("{number:<4}  {state:<7}  {port:<8}  {console:<31}");
             print_line(format!("{line}  {}", shards_of(member, &status)).trim_end());
         }
         self.print_rate();
         let tally = self.load.tally();
-        let (acknowledged, refused) = (tally.acknowledged.len(), tally.refused);
+        let acknowledged = tally.acknowledged.len();
+        let refused = tally.refused;
         print_line(format_args!(
             "Orders: {acknowledged} acknowledged, {refused} refused, {} with unknown outcome.",
             tally.unknown
@@ -143,7 +146,8 @@ impl Stage {
         loop {
             self.cluster.notice_exits();
             let status = self.cluster.status().unwrap_or_default();
-            let is_led = |shard: &ShardStatus| shard.leader.is_some_and(|it| self.is_running(it));
+            let is_led =
+                |shard: &ShardStatus| shard.leader.is_some_and(|leader| self.is_running(leader));
             if !self.has_majorities(&status) || status.shards.iter().all(is_led) {
                 return Ok(status);
             } else if WAIT_MAX < began.elapsed() {
@@ -155,7 +159,8 @@ impl Stage {
 
     /// Kills or pauses a node, and shows the failover.
     fn stop(&mut self, index: usize, wanted: Condition) -> Fallible<()> {
-        let (number, condition) = (index + 1, self.cluster.members[index].condition);
+        let number = index + 1;
+        let condition = self.cluster.members[index].condition;
         if condition == Condition::Stopped {
             return Err(
                 format!(r"node {number} is stopped: start it with \demo restart {number}").into()
@@ -165,7 +170,10 @@ impl Stage {
                 format!(r"node {number} is paused already: use \demo resume {number}").into()
             );
         }
-        let (before, began) = (self.cluster.status().unwrap_or_default(), Instant::now());
+
+        // Record the leaders, and then pause or kill the node.
+        let before = self.cluster.status().unwrap_or_default();
+        let began = Instant::now();
         if wanted == Condition::Paused {
             self.cluster.members[index].set_paused(true)?;
             print_line(format_args!(
@@ -175,10 +183,13 @@ impl Stage {
             self.cluster.members[index].kill();
             print_line(format_args!("Node {number} is killed."));
         }
+
+        // Direct the load to the remaining nodes, and report the shards whose leader has changed.
         self.aim_load();
         let after = self.wait_for_leaders()?;
         if self.has_majorities(&after) {
-            let (old, new) = (leaders(&before), leaders(&after));
+            let old = leaders(&before);
+            let new = leaders(&after);
             let changed = new.iter().filter(|(shard, leader)| old.get(shard) != Some(leader));
             let changed: Vec<_> =
                 changed.map(|(shard, leader)| format!("{shard} on node {leader}")).collect();
@@ -230,14 +241,20 @@ impl Stage {
                 r"a node can join only a majority: use \demo restart N or \demo resume N".into()
             );
         }
+
+        // Start the node and include it in the load.
         let index = self.cluster.add_member()?;
-        let (number, sql) = (self.cluster.members[index].number, self.cluster.members[index].sql);
+        let number = self.cluster.members[index].number;
+        let sql = self.cluster.members[index].sql;
         self.load.add_client(sql);
         self.cluster.launch(index)?;
         self.cluster.wait_until_ready(index)?;
         self.aim_load();
         print_line(format_args!("Node {number} has joined."));
-        let (mut shown, mut last_move) = (Vec::new(), Instant::now());
+
+        // Report each replica that moves to the node, until no move has been seen for `CALM_TIME`.
+        let mut shown = Vec::new();
+        let mut last_move = Instant::now();
         let settled = self.cluster.wait_for(index, |cluster| {
             let Some(status) = cluster.status() else { return false };
             for shard in status.shards.iter().filter(|shard| shard.id != SYSTEM_SHARD) {
@@ -285,7 +302,11 @@ impl Stage {
 }
 
 fn leaders(status: &ClusterStatus) -> BTreeMap<ShardId, u32> {
-    status.shards.iter().filter_map(|it| Some((it.id, it.leader?.machine_number()))).collect()
+    status
+        .shards
+        .iter()
+        .filter_map(|shard| Some((shard.id, shard.leader?.machine_number())))
+        .collect()
 }
 
 fn has_replica(shard: &ShardStatus, number: u32) -> bool {

@@ -138,7 +138,9 @@ impl Cluster {
         let mut taken: Vec<_> =
             self.members.iter().flat_map(|member| [member.sql, member.api, member.peer]).collect();
         let mut next = || free_address(&taken).inspect(|address| taken.push(*address));
-        let (sql, api, peer) = (next()?, next()?, next()?);
+        let sql = next()?;
+        let api = next()?;
+        let peer = next()?;
         let number = u32::try_from(self.members.len() + 1)?;
         let condition = Condition::Stopped;
         self.members.push(Member { number, sql, api, peer, condition, process: None });
@@ -200,7 +202,8 @@ impl Cluster {
                 let reason = reason.unwrap_or("its process was killed");
                 return Err(format!("node {} has stopped: {reason}", index + 1).into());
             } else if WAIT_MAX < began.elapsed() {
-                let (number, seconds) = (index + 1, WAIT_MAX.as_secs());
+                let number = index + 1;
+                let seconds = WAIT_MAX.as_secs();
                 return Err(format!("node {number} is not ready after {seconds} s").into());
             }
             std::thread::sleep(POLL_EVERY);
@@ -211,7 +214,11 @@ impl Cluster {
     /// Marks the nodes whose processes have ended without a command of the demo.
     pub(super) fn notice_exits(&mut self) {
         for member in &mut self.members {
-            if member.process.as_mut().is_some_and(|it| matches!(it.try_wait(), Ok(Some(_)))) {
+            if member
+                .process
+                .as_mut()
+                .is_some_and(|process| matches!(process.try_wait(), Ok(Some(_))))
+            {
                 member.kill();
             }
         }

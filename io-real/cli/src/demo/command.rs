@@ -22,6 +22,8 @@ pub(crate) fn run() -> Exit {
         Ok(started) => started,
         Err(error) => return fail(Exit::Error, error),
     };
+
+    // The URL lists all nodes, so that a client can continue on another one.
     let members = &stage.cluster.members;
     let hosts: Vec<_> = members.iter().map(|member| member.sql.to_string()).collect();
     let url = format!("postgresql://postgres:{password}@{}/postgres", hosts.join(","));
@@ -44,6 +46,8 @@ All data are removed when you leave with \q.
         members[0].console(),
         stage.cluster.folder.path().display(),
     ));
+
+    // The demo lasts as long as the shell.
     let exit = sql::interactive(&url, None, Some(&mut stage));
     if !io::stdin().is_terminal() {
         eprintln!(

@@ -73,8 +73,9 @@ impl Migrate {
             }
             let source =
                 connect(&info).await.map_err(|error| unreachable_source(&error.to_string()))?;
-            let [own, slot] = last_row(&source, "SELECT datname, format('shardforge_%s_%s', system_identifier, oid) FROM pg_database, pg_control_system() WHERE datname = current_database()").await?;
-            let name = self.database.as_deref().unwrap_or(&own);
+            // The name of the slot identifies the source: it contains the system identifier and the OID of the database.
+            let [source_database, slot] = last_row(&source, "SELECT datname, format('shardforge_%s_%s', system_identifier, oid) FROM pg_database, pg_control_system() WHERE datname = current_database()").await?;
+            let name = self.database.as_deref().unwrap_or(&source_database);
             if self.check {
                 return Ok(if schema::check(&info, &source, false).await? {
                     Exit::Ok
@@ -82,6 +83,7 @@ impl Migrate {
                     Exit::Unhealthy
                 });
             }
+            // The slot of the cluster's subscription shows whether this migration is already running.
             let cluster = self.cluster.connect(None).await?;
             let [used] = last_row(
                 &cluster,
@@ -92,6 +94,7 @@ impl Migrate {
                 ),
             )
             .await?;
+            // If it is not running, begin it, or remove what a failed beginning has left with --abort.
             if used != slot {
                 if self.abort
                     && used.is_empty()
@@ -130,6 +133,7 @@ impl Migrate {
         [source, cluster]: [&Client; 2],
         [name, slot]: [&str; 2],
     ) -> Fallible<bool> {
+        // The target database must be empty, and the source must pass the check and have no other migration.
         if has_database(cluster, name).await? {
             let target = self.session(name).await?;
             if last_row(&target, OBJECTS).await? != ["0"] {
@@ -150,16 +154,23 @@ impl Migrate {
         } else if !schema::check(info, source, self.skip_unsupported).await? {
             return Ok(false);
         }
+
+        // Copy the schema.
         schema::add_identities(source).await?;
         let problems = schema::copy(info, [source, cluster], name, self.session(name)).await?;
         if let Some(problem) = problems.first().filter(|_| !self.skip_unsupported) {
             return Err(format!("the cluster has refused {problem}").into());
         }
+
+        // Publish the tables that exist on both sides.
         let target = self.session(name).await?;
-        let (present, mut listed) = (tables(&target).await?, tables(source).await?);
+        let present = tables(&target).await?;
+        let mut listed = tables(source).await?;
         listed.retain(|name, _| present.contains_key(name));
         publish(source, FORWARD, &listed).await?;
         println!("shardforge copied the schema: tables={}", listed.len());
+
+        // Subscribe to the publication. If that fails, remove it from the source again.
         let [is_forced] = last_row(
             &target,
             "SELECT EXISTS (SELECT FROM pg_class WHERE relforcerowsecurity)::text",
@@ -189,16 +200,22 @@ impl Migrate {
             );
             return Ok(Exit::Ok);
         }
+
+        // Wait for the first copy of all tables, and list the objects that the cluster lacks.
         migration.await_copies().await?;
         let objects = schema::inventory(&migration.source).await?;
         let missing = &objects - &schema::inventory(&migration.target).await?;
-        missing.iter().take(100).for_each(|own| {
-            println!("missing in the cluster: {}", own.replace(char::is_control, " "))
+        missing.iter().take(100).for_each(|object| {
+            println!("missing in the cluster: {}", object.replace(char::is_control, " "))
         });
+
+        // Compare the rows. The comparison stops the subscription for a while, so resume it after an error.
         let is_equal = until_signal(migration.compare(self.session(name).await?)).await;
         if is_equal.is_err() {
             migration.resume("none").await?;
         }
+
+        // The cutover needs equal rows. Other obstacles can be accepted with --skip-unsupported.
         if !is_equal? {
             return Ok(fail(
                 Exit::Unhealthy,

@@ -28,16 +28,18 @@ impl Migration {
         objects: &BTreeSet<String>,
     ) -> Fallible<Duration> {
         let slot = until_signal(self.prepare(way_back)).await?;
-        let ([limit], began) = (
-            last_row(
-                &self.source,
-                "SELECT datconnlimit FROM pg_database WHERE datname = current_database()",
-            )
-            .await?,
-            Instant::now(),
-        );
+
+        // The pause begins. Keep the connection limit of the source, to restore it after a failure.
+        let [limit] = last_row(
+            &self.source,
+            "SELECT datconnlimit FROM pg_database WHERE datname = current_database()",
+        )
+        .await?;
+        let began = Instant::now();
         let [forward] = last_row(&self.target, &format!("SELECT quote_literal(subslotname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid \
             WHERE subname = '{FORWARD}' AND datname = current_database()")).await?;
+
+        // Stop the writes and copy the last ones. If that fails, open the source for writes again.
         let drained = timeout(PAUSE_MAX, until_signal(self.drain(slot, objects))).await;
         if let Err(error) =
             drained.unwrap_or_else(|_| Err("the cluster has not caught up in time".into()))
@@ -54,6 +56,8 @@ impl Migration {
             )
             .into());
         }
+
+        // Remove the subscription with its slot and its publication, and enable the way back.
         let mut steps = vec![
             // The cluster may not be able to log in any more.
             (
@@ -75,10 +79,12 @@ impl Migration {
         steps.extend(
             way_back.map(|_| (&self.source, "source", format!("ALTER SUBSCRIPTION {BACK} ENABLE"))),
         );
+
+        // A failure is no longer undone. The error lists the statements that the operator must still run.
         for (at, (client, _, statement)) in steps.iter().enumerate() {
             if !matches!(timeout(PAUSE_MAX, client.batch_execute(statement)).await, Ok(Ok(()))) {
                 let rest = Vec::from_iter(
-                    steps[at..].iter().map(|own| format!("`{}` in the {}", own.2, own.1)),
+                    steps[at..].iter().map(|step| format!("`{}` in the {}", step.2, step.1)),
                 )
                 .join(", then ");
                 return Err(format!("the cluster has all rows and the source is read-only, but a last step has failed: run {rest}").into());
@@ -103,6 +109,8 @@ impl Migration {
     /// Stops the writes of the source, and copies the last ones.
     async fn drain(&self, way_back: Option<String>, objects: &BTreeSet<String>) -> Fallible<()> {
         set_access(&self.source, None).await?;
+
+        // Changes of the schema are not replicated, and a prepared transaction could still commit later.
         if inventory(&self.source).await? != *objects {
             return Err("its schema has changed: run the command again".into());
         }
@@ -116,11 +124,13 @@ impl Migration {
             return Err("the source has prepared transactions".into());
         }
         self.catch_up().await?;
+
+        // Replication does not include sequences, so copy their positions.
         let reads = texts::<1>(&self.source, &format!("SELECT format('SELECT %L, last_value, is_called FROM %1$s;', c.oid::regclass) FROM {RELATIONS} AND relkind = 'S'")).await?;
         let positions = texts::<3>(&self.source, &reads.concat().concat())
             .await?
             .into_iter()
-            .map(|own| own.map(|text| escape_literal(&text)));
+            .map(|row| row.map(|text| escape_literal(&text)));
         self.target
             .batch_execute(&String::from_iter(positions.map(|[name, value, is_called]| {
                 format!("SELECT setval(to_regclass({name}), {value}, {is_called});")
@@ -214,8 +224,8 @@ async fn set_access(source: &Client, limit: Option<i32>) -> Fallible<()> {
             limit.unwrap_or(0)
         ))
         .await?;
-    let ([changed], began) =
-        (last_row(source, "SELECT quote_literal(now())").await?, Instant::now());
+    let [changed] = last_row(source, "SELECT quote_literal(now())").await?;
+    let began = Instant::now();
     while began.elapsed() < PAUSE_MAX {
         // A session that is logging in appears only after it has read its settings.
         sleep(POLL_EVERY).await;

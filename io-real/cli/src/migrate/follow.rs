@@ -29,8 +29,8 @@ const ERROR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs work until it ends or a signal arrives. Later signals have no effect outside of this function.
 pub(super) async fn until_signal<T>(work: impl Future<Output = Fallible<T>>) -> Fallible<T> {
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::select! {
         result = work => return result,
         _ = terminate.recv() => {}
@@ -52,7 +52,8 @@ impl Migration {
         let query = format!(
             "SELECT {condition}, state, copied_rows, error FROM shardforge_subscriptions WHERE name = '{FORWARD}' AND database = current_database()"
         );
-        let (mut advanced, mut most) = (Instant::now(), 0);
+        let mut advanced = Instant::now();
+        let mut most = 0;
         loop {
             let [holds, state, rows, error] = last_row(&self.target, &query).await?;
             let rows = rows.parse().unwrap_or(0);
@@ -107,7 +108,8 @@ impl Migration {
 
     /// Begins a transaction on each side. Both read the state at one position of the source.
     async fn begin_at_one_position(&self, observer: &Client) -> Fallible<()> {
-        let (mut exporter, mut query) = (replication_session(&self.info).await?, BytesMut::new());
+        let mut exporter = replication_session(&self.info).await?;
+        let mut query = BytesMut::new();
         frontend::query(
             &format!(
                 "CREATE_REPLICATION_SLOT shardforge_compare_{} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'export')",
@@ -137,11 +139,15 @@ impl Migration {
 
     /// Prints each table whose checksums differ, and returns whether there is none. `observer` is a further session in the cluster.
     pub(super) async fn compare(&self, observer: Client) -> Fallible<bool> {
+        // Take a snapshot of the same state on both sides. The subscription can then continue.
         self.begin_at_one_position(&observer).await?;
         self.resume("none").await?;
-        let (all, present, mut differences) =
-            (tables(&self.source).await?, tables(&observer).await?, 0);
+        let all = tables(&self.source).await?;
+        let present = tables(&observer).await?;
+        let mut differences = 0;
         let bar = progress(None, true)?;
+
+        // Compute the row count and the checksum of each table on both sides at the same time.
         for (name, columns) in &all {
             let query = format!(
                 "SELECT count(*), sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), 15))::bit(60)::int8), \

@@ -27,12 +27,12 @@ const IS_NEWER: &str = "pg_get_userbyid(roleid) IN ('pg_create_subscription', 'p
 
 /// Returns the tables, their columns, the indexes and the sequences, and whether there are large objects.
 pub(super) async fn inventory(client: &Client) -> Fallible<BTreeSet<String>> {
-    let own = format!(
+    let relations = format!(
         "(SELECT oid, relkind, (SELECT nspname FROM pg_namespace n WHERE n.oid = relnamespace) || '.' || relname AS name FROM {RELATIONS}) c"
     );
     let queries = format!(
-        "SELECT 'relation ' || name FROM {own} WHERE relkind IN ('r', 'i', 'S') AND oid NOT IN (SELECT indexrelid FROM pg_index WHERE NOT indisvalid); \
-        SELECT format('column %s.%s', name, attname) FROM {own} JOIN pg_attribute ON attrelid = c.oid WHERE relkind = 'r' AND 0 < attnum AND NOT attisdropped; \
+        "SELECT 'relation ' || name FROM {relations} WHERE relkind IN ('r', 'i', 'S') AND oid NOT IN (SELECT indexrelid FROM pg_index WHERE NOT indisvalid); \
+        SELECT format('column %s.%s', name, attname) FROM {relations} JOIN pg_attribute ON attrelid = c.oid WHERE relkind = 'r' AND 0 < attnum AND NOT attisdropped; \
         SELECT 'the content of large objects' FROM pg_largeobject_metadata LIMIT 1"
     );
     Ok(texts::<1>(client, &queries).await?.into_iter().flatten().collect())
@@ -59,7 +59,7 @@ pub(super) async fn publish(
     name: &str,
     tables: &BTreeMap<String, String>,
 ) -> Fallible<()> {
-    let list = Vec::from_iter(tables.keys().map(|own| format!("TABLE ONLY {own}"))).join(", ");
+    let list = Vec::from_iter(tables.keys().map(|table| format!("TABLE ONLY {table}"))).join(", ");
     Ok(client
         .batch_execute(&format!(
             "DROP PUBLICATION IF EXISTS {name}; CREATE PUBLICATION {name} {} {list}",
@@ -70,6 +70,7 @@ pub(super) async fn publish(
 
 /// Prints what prevents a migration, and what it changes. Returns whether it can begin. The schema is tried on a temporary node.
 pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -> Fallible<bool> {
+    // Each query returns findings of one kind: an obstacle, an unsupported object or a note.
     let queries = format!(
         "SELECT 'obstacle', 'the source is older than PostgreSQL 15' WHERE current_setting('server_version_num')::int < 150000; \
         SELECT 'obstacle', 'the source needs wal_level = logical, and a restart' WHERE current_setting('wal_level') <> 'logical'; \
@@ -93,6 +94,8 @@ pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -
             format!("the role cannot open a replication connection: {error}"),
         ]);
     }
+
+    // Copy the schema to a temporary node. Each statement that fails there is an unsupported object.
     let scratch = Scratch::start(None).await?;
     let tried = copy(
         info,
@@ -103,15 +106,17 @@ pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -
     .await;
     match tried {
         Ok(problems) => {
-            found.extend(problems.into_iter().map(|own| ["unsupported".to_owned(), own]))
+            found.extend(problems.into_iter().map(|problem| ["unsupported".to_owned(), problem]))
         }
         Err(error) => found.push(["obstacle".to_owned(), sentence(&*error)]),
     }
+
+    // Print the findings and their counts.
     found
         .iter()
         .for_each(|[kind, text]| println!("{kind}: {}", text.replace(char::is_control, " ")));
-    let [obstacles, unsupported] =
-        ["obstacle", "unsupported"].map(|kind| found.iter().filter(|own| own[0] == kind).count());
+    let [obstacles, unsupported] = ["obstacle", "unsupported"]
+        .map(|kind| found.iter().filter(|finding| finding[0] == kind).count());
     println!("shardforge checked the source: obstacles={obstacles} unsupported={unsupported}");
     Ok(obstacles == 0 && (skips || unsupported == 0))
 }
@@ -179,6 +184,7 @@ pub(super) async fn copy(
     name: &str,
     session: impl Future<Output = Fallible<Client>>,
 ) -> Fallible<Vec<String>> {
+    // Let the source generate the statements for its roles, their memberships and their settings.
     let words = [
         ("super", "SUPERUSER"),
         ("inherit", "INHERIT"),
@@ -199,10 +205,11 @@ pub(super) async fn copy(
         SELECT pg_get_userbyid(setrole), format('ALTER ROLE %s', setrole::regrole), s FROM pg_db_role_setting, unnest(setconfig) s WHERE setdatabase = 0 AND setrole <> 0",
         roles_view(source).await?
     );
-    let (present, mut problems) = (
-        BTreeSet::from_iter(texts::<1>(cluster, "SELECT rolname FROM pg_roles").await?.concat()),
-        Vec::new(),
-    );
+
+    // Run them only for the roles that the cluster lacks.
+    let present =
+        BTreeSet::from_iter(texts::<1>(cluster, "SELECT rolname FROM pg_roles").await?.concat());
+    let mut problems = Vec::new();
     for [role, statement, setting] in texts(source, &queries).await? {
         if !present.contains(&role) && !role.starts_with("pg_") {
             OnError::List(&mut problems).run(cluster, &with_setting(&statement, &setting)).await?;
@@ -214,6 +221,8 @@ pub(super) async fn copy(
             );
         }
     }
+
+    // Create the database, copy its schema, and then open it for connections.
     problems.extend(dump::create_database(source, cluster, name).await?);
     dump::copy(
         info,

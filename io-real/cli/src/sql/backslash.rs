@@ -46,7 +46,8 @@ pub(super) fn argument(text: &str) -> Option<(String, &str)> {
         let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         return Some((word.to_owned(), rest));
     }
-    let (mut value, mut rest) = (String::new(), text);
+    let mut value = String::new();
+    let mut rest = text;
     while let Some(quoted) = rest.strip_prefix(quote) {
         let (part, after) = quoted.split_once(quote)?;
         value.push_str(part);
@@ -65,7 +66,8 @@ impl Shell<'_> {
     /// Runs a command. `text` follows the backslash.
     pub(super) fn backslash(&mut self, text: &str, input: &mut Input) -> Result<(), Stop> {
         let (name, whole) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
-        let (name, rest) = (name.trim_end_matches(';'), whole.trim().trim_end_matches(';'));
+        let name = name.trim_end_matches(';');
+        let rest = whole.trim().trim_end_matches(';');
         // pg_dump writes these two around text that a hostile server could have chosen.
         if let Some(key) = &self.restriction {
             if (name, rest) != ("unrestrict", key.as_str()) {
@@ -161,8 +163,8 @@ impl Shell<'_> {
         if DEPTH_MAX <= self.depth {
             return Err(self.complain("16 files include each other: remove the cycle of \\i"));
         }
-        let mut file =
-            Input::file(&path_of(&name), &self.waiter).map_err(|it| self.complain(&it))?;
+        let mut file = Input::file(&path_of(&name), &self.waiter)
+            .map_err(|problem| self.complain(&problem))?;
         self.depth += 1;
         let ended = self.read(&mut file);
         self.depth -= 1;

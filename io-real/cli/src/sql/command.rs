@@ -38,7 +38,7 @@ pub fn interactive(url: &str, certs: Option<&Path>, extension: Option<&mut dyn E
     let reach = Reach { url: Some(url.to_owned()), certs: certs.map(Path::to_owned), data: None };
     match open(&reach, &Login::default()) {
         Ok(mut shell) => {
-            shell.extension = extension.map(|it| it as &mut dyn Extension);
+            shell.extension = extension.map(|extension| extension as &mut dyn Extension);
             shell.on_error = OnError::Reconnect;
             let ended = read_stdin(&mut shell);
             exit_of(&shell, ended)
@@ -107,7 +107,8 @@ pub(super) fn log_in(waiter: &Rc<Waiter>, endpoint: &mut Endpoint) -> Fallible<W
 }
 
 fn open<'a>(reach: &Reach, login: &Login) -> Fallible<Shell<'a>> {
-    let (mut endpoint, waiter) = (reach.sql(login)?, Rc::new(Waiter::new()?));
+    let mut endpoint = reach.sql(login)?;
+    let waiter = Rc::new(Waiter::new()?);
     if endpoint.config.get_application_name().is_none() {
         endpoint.config.application_name("shardforge sql");
     }

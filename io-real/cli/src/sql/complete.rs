@@ -71,7 +71,8 @@ pub(super) struct Completion {
 async fn read_names(endpoint: &Endpoint) -> Option<Vec<Name>> {
     let (client, _) = endpoint.connect().await.ok()?;
     let name = |row: &tokio_postgres::Row| {
-        let (table, column) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
+        let table = row.try_get(0).ok()?;
+        let column = row.try_get(1).ok()?;
         Some(Name { table, column, is_catalog: row.try_get(2).ok()? })
     };
     Some(
@@ -101,11 +102,16 @@ impl Completion {
         let before = format!("{} {before}", scope.before);
         let previous = before.split_whitespace().next_back().map(str::to_lowercase);
         let is_lower = word.starts_with(char::is_lowercase);
-        let cased = |it: &str| if is_lower { it.to_lowercase() } else { it.to_owned() };
+        let cased =
+            |keyword: &str| if is_lower { keyword.to_lowercase() } else { keyword.to_owned() };
         let keywords = KEYWORDS.split(' ').map(cased);
-        let Some(previous) = previous.filter(|it| !it.ends_with(';')) else {
+
+        // Only a keyword can begin a statement.
+        let Some(previous) = previous.filter(|previous_word| !previous_word.ends_with(';')) else {
             return keywords.collect();
         };
+
+        // Read the names of tables and columns on first use.
         if scope.names.is_none() {
             let read =
                 async { tokio::time::timeout(NAMES_TIMEOUT, read_names(&scope.endpoint)).await };
@@ -114,12 +120,16 @@ impl Completion {
             self.waiter.wait(async {});
         }
         let names = scope.names.iter().flatten();
+
+        // Where a table is expected, offer those of the catalog only if no other table fits.
         if BEFORE_TABLE.contains(&previous.as_str()) || previous.starts_with('\\') {
-            let own = |name: &Name| !name.is_catalog && name.table.starts_with(word);
-            let has_own = word.is_empty() || names.clone().any(own);
+            let is_user_match = |name: &Name| !name.is_catalog && name.table.starts_with(word);
+            let has_own = word.is_empty() || names.clone().any(is_user_match);
             let tables = names.filter(|name| !has_own || !name.is_catalog);
             return tables.map(|name| name.table.clone()).collect();
         }
+
+        // Elsewhere offer the names of the tables that the statement mentions, or else of all user tables.
         let text = format!("{before} {word} {after}");
         let used = BTreeSet::from_iter(text.split(|c| !is_name_part(c)));
         let is_used = |name: &Name| used.contains(name.table.as_str());
@@ -145,17 +155,18 @@ impl Completer for Completion {
         _: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<String>)> {
         let start = line[..at].trim_end_matches(is_name_part).len();
-        let (before, word) = (&line[..start], &line[start..at]);
+        let before = &line[..start];
+        let word = &line[start..at];
         let mut all = if line.starts_with('\\') { self.command_words(before) } else { Vec::new() };
         if all.is_empty() {
             all = self.sql_words(before, word, &line[at..]);
         }
         let typed = word.to_lowercase();
-        let fits = |it: &String| {
-            let lower = it.to_lowercase();
+        let fits = |candidate: &String| {
+            let lower = candidate.to_lowercase();
             let begins =
                 lower.starts_with(&typed) || lower.trim_start_matches('"').starts_with(&typed);
-            begins && !it.contains(char::is_control)
+            begins && !candidate.contains(char::is_control)
         };
         Ok((start, BTreeSet::from_iter(all.into_iter().filter(fits)).into_iter().collect()))
     }

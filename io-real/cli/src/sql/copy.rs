@@ -92,8 +92,9 @@ impl<'a> Transfer<'a> {
 impl Shell<'_> {
     /// Runs `\copy`.
     pub(super) fn copy(&mut self, text: &str, input: &mut Input) -> Result<(), Stop> {
-        let is_direction =
-            |word: &str| ["from", "to"].iter().any(|it| word.eq_ignore_ascii_case(it));
+        let is_direction = |word: &str| {
+            ["from", "to"].iter().any(|direction| word.eq_ignore_ascii_case(direction))
+        };
         let words = Splitter::outer_words(text);
         let (at, direction) = words
             .into_iter()
@@ -113,7 +114,8 @@ impl Shell<'_> {
         }
         let sql = format!("COPY {}FROM STDIN {options}", &text[..at]);
         let Some(path) = path else { return self.run(&sql, Transfer::new(input, None)) };
-        let mut file = Input::file(&path, &self.waiter).map_err(|it| self.complain(&it))?;
+        let mut file =
+            Input::file(&path, &self.waiter).map_err(|problem| self.complain(&problem))?;
         self.run(&sql, Transfer { is_inline: false, ..Transfer::new(&mut file, None) })
     }
 
@@ -127,6 +129,8 @@ impl Shell<'_> {
         if answer.transfer.input.is_terminal() {
             eprintln!("Enter the rows, and then a line with \\. alone.");
         }
+
+        // Send the data in chunks. The loop ends with a break only if the input fails or is interrupted.
         let sentence = loop {
             let (chunk, is_last) = match answer.transfer.chunk(is_binary) {
                 Ok(_) if wire.is_cancelled() => break None,
@@ -143,12 +147,15 @@ impl Shell<'_> {
             if is_last || (answer.has_failed && !answer.transfer.is_inline) {
                 return wire.send(&CopyDone::new());
             }
+            // Handle the messages that have arrived, to notice an error early.
             while !answer.has_failed
                 && let Some(message) = wire.arrived()?
             {
                 self.handle(message, answer)?;
             }
         };
+
+        // Abort the COPY, so that the server stores no rows.
         answer.transfer.is_refused = true;
         answer.transfer.is_interrupted = sentence.is_none() || answer.transfer.is_inline;
         let sentence =

@@ -82,7 +82,9 @@ const SECTIONS: &[(&str, &str, &str)] = &[
 
 /// Returns the parts of a pattern such as `shop.ord*`, each as a regular expression in a string constant.
 fn expressions(pattern: &str) -> Vec<String> {
-    let (mut parts, mut part, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut is_quoted = false;
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
@@ -103,8 +105,8 @@ fn expressions(pattern: &str) -> Vec<String> {
 /// Returns the condition for objects of schemas. Without a pattern it leaves out those of the system.
 fn qualified(pattern: &str, name: &str, is_visible: &str) -> String {
     match expressions(pattern).as_slice() {
-        [.., schema, own] => format!("n.nspname ~ {schema} AND {name} ~ {own}"),
-        [own] if !pattern.is_empty() => format!("{name} ~ {own} AND {is_visible}"),
+        [.., schema, name_regex] => format!("n.nspname ~ {schema} AND {name} ~ {name_regex}"),
+        [name_regex] if !pattern.is_empty() => format!("{name} ~ {name_regex} AND {is_visible}"),
         [_] | [] => format!("{NOT_SYSTEM} AND {is_visible}"),
     }
 }
@@ -128,7 +130,9 @@ fn relations(kinds: &str, pattern: &str) -> String {
 /// Returns what a command lists, and its query.
 fn list(command: &str, pattern: &str) -> Option<(&'static str, String)> {
     let plain = |query: &str, name: &str, usual: &str| match expressions(pattern).last() {
-        Some(own) if !pattern.is_empty() => query.replace("$1", &format!("{name} ~ {own}")),
+        Some(name_regex) if !pattern.is_empty() => {
+            query.replace("$1", &format!("{name} ~ {name_regex}"))
+        }
         Some(_) | None => query.replace("$1", usual),
     };
     let is_own_schema = "n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'";
@@ -182,7 +186,9 @@ impl Shell<'_> {
             rows.title = Some(format!("{first}{} \"{name}\"", letters.as_str()));
             let view = is_verbose.then_some(&("vm", "View definition:", VIEW));
             let mut footer = Vec::new();
-            for (_, title, query) in SECTIONS.iter().chain(view).filter(|it| it.0.contains(&kind)) {
+            for (_, title, query) in
+                SECTIONS.iter().chain(view).filter(|section| section.0.contains(&kind))
+            {
                 footer.extend(section(title, self.fetch(&query.replace("$1", &oid))?));
             }
             rows.footer = Some(footer);

@@ -85,7 +85,8 @@ impl Input {
             Source::Terminal(terminal) => return terminal.line(prompt),
             Source::Stream(stream) => stream,
         };
-        let (mut line, name) = (Vec::new(), self.path.as_deref().unwrap_or(Path::new("stdin")));
+        let mut line = Vec::new();
+        let name = self.path.as_deref().unwrap_or(Path::new("stdin"));
         match stream.take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
             Ok(0) => {
                 self.number -= 1;
@@ -151,7 +152,8 @@ struct Feed<R> {
 
 impl<R> Feed<R> {
     fn new(source: R, waiter: &Rc<Waiter>) -> Self {
-        let ((sender, chunks), waiter) = (mpsc::channel(2), Rc::clone(waiter));
+        let (sender, chunks) = mpsc::channel(2);
+        let waiter = Rc::clone(waiter);
         Self { unstarted: Some((source, sender)), chunks, chunk: Bytes::new(), waiter }
     }
 }

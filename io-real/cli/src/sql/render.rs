@@ -62,7 +62,7 @@ impl Rows {
 fn is_number(oid: u32) -> bool {
     [Type::INT2, Type::INT4, Type::INT8, Type::FLOAT4, Type::FLOAT8, Type::NUMERIC, Type::OID]
         .iter()
-        .any(|it| it.oid() == oid)
+        .any(|number_type| number_type.oid() == oid)
 }
 
 /// Replaces control characters by escapes, except for line breaks and tabs.
@@ -83,7 +83,8 @@ pub(super) fn harmless(text: &str) -> Cow<'_, str> {
 /// Returns the lines of a cell, with spaces instead of tabs.
 fn lines(text: &str) -> Vec<String> {
     let expanded = |line: &str| {
-        let (mut out, mut parts) = (String::new(), line.split('\t').peekable());
+        let mut out = String::new();
+        let mut parts = line.split('\t').peekable();
         while let Some(part) = parts.next() {
             out.push_str(part);
             if parts.peek().is_some() {
@@ -119,8 +120,10 @@ fn aligned(cells: &[Vec<String>], widths: &[usize], align: impl Fn(usize) -> Ali
     let mut out = String::new();
     for at in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
         for (column, (cell, width)) in cells.iter().zip(widths).enumerate() {
-            let (line, continues) = (cell.get(at).map_or("", String::as_str), at + 1 < cell.len());
-            let (free, align) = (width.saturating_sub(line.width()), align(column));
+            let line = cell.get(at).map_or("", String::as_str);
+            let continues = at + 1 < cell.len();
+            let free = width.saturating_sub(line.width());
+            let align = align(column);
             let is_padded = column + 1 < cells.len() || continues || align == Align::Centre;
             let before = match align {
                 Align::Right if is_padded || at < cell.len() => free,
@@ -179,7 +182,8 @@ pub(super) struct Printer {
 
 impl Printer {
     pub(super) fn new() -> Self {
-        let (out, is_terminal) = (BufWriter::new(io::stdout()), io::stdout().is_terminal());
+        let out = BufWriter::new(io::stdout());
+        let is_terminal = io::stdout().is_terminal();
         Self { format: Format::Table, is_expanded: false, out, is_terminal }
     }
 
@@ -314,7 +318,7 @@ impl Printer {
 
 /// Returns a field of an error or a notice by its letter in the protocol.
 pub(super) fn field(fields: &[(u8, String)], letter: u8) -> Option<&str> {
-    fields.iter().find(|(own, _)| *own == letter).map(|(_, text)| text.as_str())
+    fields.iter().find(|(field_letter, _)| *field_letter == letter).map(|(_, text)| text.as_str())
 }
 
 /// Returns the lines for an error or a notice of a statement.
@@ -337,7 +341,8 @@ fn excerpt(text: &str, position: usize) -> Option<String> {
     let mut offsets = text.char_indices().map(|(at, _)| at).chain([text.len()]);
     let (before, after) = text.split_at(offsets.nth(position.checked_sub(1)?)?);
     let number = before.matches('\n').count() + 1;
-    let (before, after) = (before.rsplit('\n').next()?, after.split(['\n', '\r']).next()?);
+    let before = before.rsplit('\n').next()?;
+    let after = after.split(['\n', '\r']).next()?;
     let before = match before.char_indices().nth_back(EXCERPT_CHARS) {
         Some((at, _)) if 0 < at => format!("...{}", &before[at..]),
         Some(_) | None => before.to_owned(),

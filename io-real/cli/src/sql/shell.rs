@@ -133,9 +133,11 @@ impl Shell<'_> {
 
     /// Returns a sentence that describes the session.
     pub(super) fn connection(&self) -> String {
-        let (endpoint, address) = (&self.endpoint, &self.endpoint.addresses[self.at]);
+        let endpoint = &self.endpoint;
+        let address = &self.endpoint.addresses[self.at];
         let tls = if endpoint.trust.is_some() { " with TLS" } else { "" };
-        let (database, user) = (endpoint.database(), endpoint.user());
+        let database = endpoint.database();
+        let user = endpoint.user();
         let state = if self.wire.is_some() { "Connected" } else { "No longer connected" };
         harmless(&format!("{state} to the database {database} at {address}{tls} as {user}.")).into()
     }
@@ -168,7 +170,8 @@ impl Shell<'_> {
 
     /// Runs the statements and commands of an input.
     pub(super) fn read(&mut self, input: &mut Input) -> Result<(), Stop> {
-        let (mut splitter, mut entry) = (Splitter::default(), String::new());
+        let mut splitter = Splitter::default();
+        let mut entry = String::new();
         loop {
             let line = match input.line(&self.prompt(&splitter)) {
                 Ok(Some(line)) => line,
@@ -289,6 +292,8 @@ impl Shell<'_> {
         let mut answer =
             Answer { sql, transfer, is_kept, rows: None, has_failed: false, unwritten: None };
         let began = Instant::now();
+
+        // If the connection is lost, the last transaction status determines what may have happened.
         if let Err(Lost) = self.exchange(&mut wire, &mut answer) {
             let outcome = match wire.status {
                 _ if is_kept => "run the command again",
@@ -305,6 +310,8 @@ impl Shell<'_> {
             ));
             return Err(Stop::Lost);
         }
+
+        // Keep the session for the next statement, and report the outcome of this one.
         let is_cancelled = wire.is_cancelled();
         self.wire = Some(wire);
         answer.unwritten.map_or(Ok(()), Err)?;
@@ -323,6 +330,8 @@ impl Shell<'_> {
     fn session(&mut self) -> Result<Wire, Stop> {
         self.waiter.wait(async {}).ok_or(Stop::Interrupted)?;
         let reconnects = self.on_error == OnError::Reconnect && self.depth == 0;
+
+        // Use the existing session if it is open. Otherwise print the last errors that the server has sent.
         if let Some(mut wire) = self.wire.take() {
             if wire.is_open() {
                 return Ok(wire);
@@ -333,6 +342,7 @@ impl Shell<'_> {
                 }
             }
             let lost = format!("the connection to {} was lost", self.endpoint.addresses[self.at]);
+            // A new session cannot continue an open transaction.
             if wire.status != TransactionStatus::Idle {
                 let step = "this statement was not sent, so begin the transaction again";
                 self.complain(&format!("{lost}, and its transaction is rolled back: {step}"));
@@ -343,6 +353,8 @@ impl Shell<'_> {
             }
             self.complain(&lost);
         }
+
+        // Connect again, beginning with the next address, and retry for up to `RECONNECT_TIME`.
         let began = Instant::now();
         loop {
             match Wire::open(&self.waiter, &self.endpoint, self.at + 1) {
@@ -374,7 +386,9 @@ impl Shell<'_> {
         loop {
             match wire.receive()? {
                 Backend::ReadyForQuery(_) => return Ok(()),
-                Backend::CopyInResponse(it) => self.copy_in(wire, answer, it.format != 0)?,
+                Backend::CopyInResponse(response) => {
+                    self.copy_in(wire, answer, response.format != 0)?
+                }
                 // Rows may be in transit for a long time after a statement is cancelled.
                 Backend::DataRow(_) if wire.is_cancelled() && !answer.is_kept => answer.rows = None,
                 message => self.handle(message, answer)?,
@@ -385,39 +399,45 @@ impl Shell<'_> {
     /// Prints or stores a message.
     pub(super) fn handle(&mut self, message: Backend, answer: &mut Answer<'_>) -> Result<(), Lost> {
         let written = match message {
-            Backend::RowDescription(it) => {
-                let columns = it.fields.into_iter().map(|field| (field.name, field.type_id));
+            Backend::RowDescription(description) => {
+                let columns =
+                    description.fields.into_iter().map(|field| (field.name, field.type_id));
                 answer.rows = Some(Rows::new(columns.collect()));
                 Ok(())
             }
-            Backend::DataRow(it) => {
+            Backend::DataRow(data_row) => {
                 let rows = answer.rows.as_mut().ok_or(Lost)?;
-                let row = values(&it.data).filter(|row| row.len() == rows.columns.len());
+                let row = values(&data_row.data).filter(|row| row.len() == rows.columns.len());
                 let is_full = rows.push(row.ok_or(Lost)?);
                 if is_full && !answer.is_kept { self.printer.part(rows) } else { Ok(()) }
             }
-            Backend::CommandComplete(it) if !answer.is_kept => self.complete(&it.tag, answer),
+            Backend::CommandComplete(completion) if !answer.is_kept => {
+                self.complete(&completion.tag, answer)
+            }
             Backend::CopyOutResponse(_) => {
                 answer.transfer.begin_output();
                 Ok(())
             }
-            Backend::CopyData(it) => answer.transfer.write(&it.data, &mut self.printer),
-            Backend::ErrorResponse(it) => {
+            Backend::CopyData(copy_data) => {
+                answer.transfer.write(&copy_data.data, &mut self.printer)
+            }
+            Backend::ErrorResponse(error) => {
                 (answer.has_failed, answer.rows) = (true, None);
                 let flushed = self.printer.flush();
                 // The shell has reported why it ended the COPY.
-                if !(answer.transfer.is_refused && field(&it.fields, b'C') == Some("57014")) {
-                    self.warn(&report(&it.fields, answer.sql, true));
+                if !(answer.transfer.is_refused && field(&error.fields, b'C') == Some("57014")) {
+                    self.warn(&report(&error.fields, answer.sql, true));
                 }
                 flushed
             }
-            Backend::NoticeResponse(it) => {
-                self.warn(&report(&it.fields, answer.sql, false));
+            Backend::NoticeResponse(notice) => {
+                self.warn(&report(&notice.fields, answer.sql, false));
                 Ok(())
             }
-            Backend::NotificationResponse(it) => {
-                self.printer.remark(&format!("Notification on \"{}\": {}", it.channel, it.payload))
-            }
+            Backend::NotificationResponse(notification) => self.printer.remark(&format!(
+                "Notification on \"{}\": {}",
+                notification.channel, notification.payload
+            )),
             _ => Ok(()), // such as the new value of a setting, or the end of COPY
         };
         answer.unwritten = answer.unwritten.take().or(written.err());
@@ -426,7 +446,8 @@ impl Shell<'_> {
 
     /// Prints the result of a statement that has ended.
     fn complete(&mut self, tag: &str, answer: &mut Answer<'_>) -> io::Result<()> {
-        let changes = ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|it| tag.starts_with(it));
+        let changes =
+            ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|command| tag.starts_with(command));
         let mut has_tag = changes || answer.rows.is_none();
         if let Some(rows) = answer.rows.take() {
             self.printer.finish(rows)?;

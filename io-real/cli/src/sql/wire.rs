@@ -132,7 +132,8 @@ impl Wire {
             token,
             is_sent: false,
         };
-        let (held, status) = (BytesMut::new(), TransactionStatus::Idle);
+        let held = BytesMut::new();
+        let status = TransactionStatus::Idle;
         Ok(Self { reader, writer, held, canceller, at, status })
     }
 

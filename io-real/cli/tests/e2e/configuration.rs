@@ -12,7 +12,8 @@ fn a_wrong_key_is_reported_with_its_place_and_creates_nothing() {
     fs::write(&server.config, "[raft]\nelection_timeot_ms = 150\n").unwrap();
     let output = server.start_command().finish();
     output.exits(78);
-    let (name, text) = (server.config.display(), output.stderr);
+    let name = server.config.display();
+    let text = output.stderr;
     assert!(text.contains(&format!("{name}:2:raft.election_timeot_ms")), "{text}");
     assert!(text.contains("raft.election_timeout_ms?"), "{text}");
     assert!(!server.data.exists(), "a data directory was created");

@@ -24,7 +24,7 @@ pub(crate) fn running(count: usize) -> Cluster {
 pub(crate) fn segment(node: &Node) -> PathBuf {
     let folder = node.data.join("cluster/metadata/raft");
     let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "log");
+    let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     files.filter(is_segment).min().expect("there is a log")
 }
 

@@ -124,7 +124,8 @@ impl Caller {
         let mut request = tonic::Request::new(message);
         request.metadata_mut().insert("authorization", self.login().parse().unwrap());
         let call = async {
-            let (mut client, mut last) = (Grpc::new(self.channel.clone()), None);
+            let mut client = Grpc::new(self.channel.clone());
+            let mut last = None;
             client.ready().await.unwrap();
             let mut response =
                 client.server_streaming(request, path, ProstCodec::default()).await?;

@@ -97,7 +97,8 @@ fn grow(load: &Load, [one, two, three, four, five]: &mut [Node; 5]) {
 /// The parts merge again if they are small.
 #[test]
 fn shards_split_and_merge_by_command() {
-    let (nodes, scale) = (&three_zones("").nodes, scale(1));
+    let nodes = &three_zones("").nodes;
+    let scale = scale(1);
     let load = Load::start(nodes, scale);
     let change = |command, answer| {
         let phase = load.phase(&nodes[0], command);
@@ -167,7 +168,8 @@ mod long {
     #[test]
     fn a_large_shard_splits() {
         let nodes = &three_zones("sharding.max_shard_size = '100GB'").nodes;
-        let (rows, filler) = (12_500 * scale(20), ["gen_random_bytes(1000)"; 4].join(" || "));
+        let rows = 12_500 * scale(20);
+        let filler = ["gen_random_bytes(1000)"; 4].join(" || ");
         nodes[0].psql("create extension pgcrypto");
         nodes[0].psql("create table ballast (id int primary key, filler bytea)");
         for first in (1..rows).step_by(2_500) {
@@ -234,11 +236,13 @@ fn settle(asked: &Node, count: usize, dead: Option<u64>) {
             && shard.get("resizing").is_none_or(|resizing| resizing == "no")
     };
     let is_settled = |status: Value| {
-        let (nodes, shards) = (items(&status["nodes"]), items(&status["shards"]));
+        let nodes = items(&status["nodes"]);
+        let shards = items(&status["shards"]);
         let replicas = || shards.iter().skip(1).flat_map(|shard| items(&shard["replicas"]));
         let running = nodes.iter().filter(|node| dead.is_none_or(|dead| node["id"] != dead));
-        let held: Vec<_> =
-            running.map(|node| replicas().filter(|it| it["node"] == node["id"]).count()).collect();
+        let held: Vec<_> = running
+            .map(|node| replicas().filter(|replica| replica["node"] == node["id"]).count())
+            .collect();
         nodes.len() == count
             && nodes.iter().all(|node| node["state"] == "active")
             && shards.iter().all(is_steady)

@@ -38,7 +38,9 @@ impl Writers {
         nodes[0].psql("create table written (id bigint primary key)");
         let shared = Arc::new(Shared::default());
         let spawn = |node: &Node| {
-            let (shared, id, mut psql) = (Arc::clone(&shared), node.id, node.psql_command(""));
+            let shared = Arc::clone(&shared);
+            let id = node.id;
+            let mut psql = node.psql_command("");
             psql.args(["-v", "ON_ERROR_STOP=1"]);
             thread::spawn(move || {
                 while !shared.is_stopped.load(Relaxed) {
@@ -77,7 +79,8 @@ impl Writers {
                 stored = answer.stdout.lines().map(str::to_owned).collect();
                 answer.code == Some(0)
             });
-            let lost: Vec<_> = acknowledged.iter().filter(|it| !stored.contains(&it.0)).collect();
+            let lost: Vec<_> =
+                acknowledged.iter().filter(|write| !stored.contains(&write.0)).collect();
             assert!(lost.is_empty(), "n{} lacks {lost:?}", node.id);
         }
         println!("{} acknowledged writes, none lost", acknowledged.len());
@@ -98,8 +101,8 @@ impl Shared {
         let mut client = Background(psql.spawn()?);
         // The command holds the pipe open, which would hide the end of psql.
         psql.stdout(Stdio::null()).stderr(Stdio::null());
-        let (mut input, mut lines) =
-            (client.0.stdin.take().unwrap(), BufReader::new(output).lines());
+        let mut input = client.0.stdin.take().unwrap();
+        let mut lines = BufReader::new(output).lines();
         while !self.is_stopped.load(Relaxed) {
             let number = self.next.fetch_add(1, Relaxed).to_string();
             writeln!(input, "\\set number {number}\n{statement};\n\\echo :number")?;
@@ -139,7 +142,8 @@ impl Load {
 
     /// Starts pgbench on a node, and begins to count the errors of this node's clients.
     pub(crate) fn phase(&self, node: &Node, name: &str) -> Phase<'_> {
-        let (shared, output) = (&*self.0.shared, node.directory.join("pgbench.log"));
+        let shared = &*self.0.shared;
+        let output = node.directory.join("pgbench.log");
         shared.errors.lock().unwrap().clear();
         let file = File::create(&output).unwrap();
         let mut pgbench = node.tool("pgbench", "-n -c 4 -R 200 -T 3600 --verbose-errors");
@@ -193,13 +197,18 @@ impl Phase<'_> {
         let mut errors: Vec<_> =
             output.lines().filter(|line| line.contains("error")).map(str::to_owned).collect();
         let of_writers = self.shared.errors.lock().unwrap();
-        errors.extend(of_writers.iter().filter(|it| it.0 == self.node).map(|it| it.1.clone()));
+        errors.extend(
+            of_writers.iter().filter(|error| error.0 == self.node).map(|error| error.1.clone()),
+        );
         let mut times = vec![self.began];
-        times
-            .extend(self.shared.acknowledged.lock().unwrap().iter().map(|it| it.1.max(self.began)));
+        times.extend(
+            self.shared.acknowledged.lock().unwrap().iter().map(|write| write.1.max(self.began)),
+        );
         times.push(Instant::now());
         let pause = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-        let (name, took, count) = (self.name, self.began.elapsed(), errors.len());
+        let name = self.name;
+        let took = self.began.elapsed();
+        let count = errors.len();
         println!("{name}: {took:.1?}, {count} client errors, longest pause {pause:.2?}");
         errors
     }

@@ -46,7 +46,8 @@ fn mistakes_with_directories_and_addresses_are_refused() {
     three.stop();
     three.tool("cp", "-a n3 copy").finish().exits(0);
     wait_serving(three.start());
-    let (start, flags) = ("start --config n3.toml --certs certs", three.flags.join(" "));
+    let start = "start --config n3.toml --certs certs";
+    let flags = three.flags.join(" ");
     let copy = format!("{start} --data copy {flags} --sql-addr {sql} --peer-addr {peer}");
     for _ in 0..2 {
         three.run(&copy).exits(73).assert_has(&format!("n3 is running at {}", three.peer));

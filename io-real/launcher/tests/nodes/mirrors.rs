@@ -19,7 +19,8 @@ fn the_files_follow_the_layout_of_the_cluster() {
     let endpoint = "http://ann:planted@collector:4318/planted?key=planted";
     let mut cluster = insecure(2, &format!("replication.factor = 1\n{key} = '{endpoint}'"));
     let [one, two] = cluster.split();
-    let (status, members) = (one.status().unwrap(), json!([one.peer, two.peer]));
+    let status = one.status().unwrap();
+    let members = json!([one.peer, two.peer]);
     for node in [&one, &two] {
         until(|| {
             !shards(node).is_empty()
@@ -27,7 +28,7 @@ fn the_files_follow_the_layout_of_the_cluster() {
                 && !read(node, CLUSTER).is_null()
         });
         let topology = read(node, TOPOLOGY);
-        let peers = items(&topology["nodes"]).iter().map(|it| it["peer_address"].clone());
+        let peers = items(&topology["nodes"]).iter().map(|member| member["peer_address"].clone());
         assert_eq!(peers.collect::<Value>(), members);
         let expected = json!({
             "id": status["cluster_id"], "name": "shardforge", "version": status["cluster_version"],
@@ -36,17 +37,19 @@ fn the_files_follow_the_layout_of_the_cluster() {
         assert_eq!(read(node, CLUSTER)["cluster"], expected);
     }
     until(|| listed(one, "nodes") == ["node-001.toml", "node-002.toml"]);
-    let [own, peer] = [1, 2].map(|id| read(one, &format!("cluster/config/nodes/node-00{id}.toml")));
-    assert_eq!(own["settings"][key], "http://collector:4318");
+    let [local_file, peer] =
+        [1, 2].map(|id| read(one, &format!("cluster/config/nodes/node-00{id}.toml")));
+    assert_eq!(local_file["settings"][key], "http://collector:4318");
     assert_eq!(Vec::from_iter(peer.as_object().unwrap().keys()), ["node"]);
     two.configure(r#"cluster.name = 'a "b"'"#);
     until(|| read(two, CLUSTER)["cluster"]["name"] == r#"a "b""#);
 
     let modified = || fs::metadata(one.data.join(CLUSTER)).unwrap().modified().unwrap();
-    let (before, shard) = (modified(), &shards(one)[1]);
+    let before = modified();
+    let shard = &shards(one)[1];
     let first = shard["first_hash"].as_u64().unwrap();
     two.operate(&format!("shard split {} --at {}", shard["id"], first + 100)).exits(0);
-    let is_child = |it: &Value| it["first_hash"] == first && it["last_hash"] == first + 99;
+    let is_child = |shard: &Value| shard["first_hash"] == first && shard["last_hash"] == first + 99;
     until(|| shards(one).iter().any(is_child) && shards(two).iter().any(is_child));
     assert_eq!(modified(), before);
 

@@ -150,7 +150,9 @@ struct Case {
 fn matrix(address: &str, api: Option<(&str, &[Call])>) -> String {
     let open = |database| Session::open(address, database).unwrap();
     open("postgres").query("create database matrix");
-    let (mut owner, mut roles, mut cases) = (open("matrix"), Vec::new(), Vec::new());
+    let mut owner = open("matrix");
+    let mut roles = Vec::new();
+    let mut cases = Vec::new();
     owner.query(&format!("create role m_owner; {SCHEMA}"));
     for (number, grant) in GRANTS.split([';', '\n']).enumerate() {
         owner.query(&format!("create user m_{number}; grant {grant} to m_{number}"));
@@ -168,16 +170,22 @@ fn matrix(address: &str, api: Option<(&str, &[Call])>) -> String {
         session.query(&format!("set session authorization {role}"));
         // The plans are made while the role has all privileges.
         owner.query(&format!("alter role {role} superuser"));
-        for (number, Case { sql, .. }) in cases.iter().enumerate().filter(|it| 1 < it.1.forms.len())
+        for (number, Case { sql, .. }) in
+            cases.iter().enumerate().filter(|numbered_case| 1 < numbered_case.1.forms.len())
         {
             session.exchange(&[("P", &format!("e{number}\0{sql}\0\0\0")), ("S", "")]).unwrap();
             session.query(&format!("prepare p{number} as {sql}"));
-            assert_eq!(planned(&mut session, number, sql).map(|it| it.1), ['+'; 3], "{sql}");
+            assert_eq!(
+                planned(&mut session, number, sql).map(|outcome| outcome.1),
+                ['+'; 3],
+                "{sql}"
+            );
         }
         owner.query(&format!("alter role {role} nosuperuser"));
         let api = api.map(|(address, calls)| (Caller::new(address, role, "matrix"), calls));
         for (number, Case { sql, forms, results }) in cases.iter_mut().enumerate() {
-            let mut found = api.as_ref().map_or(Vec::new(), |it| called(&it.0, it.1, sql));
+            let mut found =
+                api.as_ref().map_or(Vec::new(), |api_calls| called(&api_calls.0, api_calls.1, sql));
             if 1 < forms.len() {
                 found.extend(planned(&mut session, number, sql));
             }
@@ -194,7 +202,8 @@ fn matrix(address: &str, api: Option<(&str, &[Call])>) -> String {
     let mut text = String::new();
     for Case { sql, results, .. } in cases {
         text += &format!("{} {sql}\n", results["simple"]);
-        for (way, result) in results.iter().filter(|it| *it.1 != results["simple"]) {
+        for (way, result) in results.iter().filter(|way_result| *way_result.1 != results["simple"])
+        {
             text += &format!("{result}     through {way}\n");
         }
     }

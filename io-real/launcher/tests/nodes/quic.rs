@@ -45,11 +45,14 @@ fn links_survive_kills_and_new_certificates_and_carry_snapshots() {
     let join = format!("--node-id 4 --join {}", nodes[0].peer);
     nodes[3].set_flags(&join).start().wait_ready();
     wait_linked(nodes);
-    let (one, three) = (&nodes[0], &nodes[2]);
+    let one = &nodes[0];
+    let three = &nodes[2];
     let has_moved = |shard: &Value| {
-        !is_moving(shard) && items(&shard["replicas"]).iter().any(|it| it["node"] == 4)
+        !is_moving(shard) && items(&shard["replicas"]).iter().any(|replica| replica["node"] == 4)
     };
-    until(|| one.status().is_some_and(|it| items(&it["shards"]).iter().skip(1).any(has_moved)));
+    until(|| {
+        one.status().is_some_and(|status| items(&status["shards"]).iter().skip(1).any(has_moved))
+    });
     assert_eq!(nodes[3].psql("select count(*) from large"), "3000");
     writers.wait_for(COMMITS);
     writers.check(&nodes[..3]);
@@ -59,7 +62,9 @@ fn links_survive_kills_and_new_certificates_and_carry_snapshots() {
     one.wait_for_log("node/3 is in");
     until(|| {
         links(one).is_some_and(|links| !links.contains_key(&three.peer))
-            && links(three).is_some_and(|links| links.get(&one.peer).is_none_or(|it| it != "quic"))
+            && links(three).is_some_and(|links| {
+                links.get(&one.peer).is_none_or(|transport| transport != "quic")
+            })
     });
 }
 
@@ -94,7 +99,8 @@ fn quic_is_refused_without_tls() {
 fn wrong_certificates_and_invalid_frames_close_the_connection() {
     let mut cluster = with_metrics(3, QUIC);
     cluster.found();
-    let (writers, one) = (Writers::start(&cluster.nodes), &cluster.nodes[0]);
+    let writers = Writers::start(&cluster.nodes);
+    let one = &cluster.nodes[0];
     one.run("cert init --certs other").exits(0);
     one.run("cert node 2 127.0.0.1 --certs other").exits(0);
     one.run("cert node 8 127.0.0.1 --certs certs --days 0").exits(0);
@@ -132,12 +138,12 @@ fn has_links<'a>(node: &Node, expected: impl IntoIterator<Item = (&'a Node, &'a 
 
 #[track_caller]
 fn wait_linked(nodes: &[Node]) {
-    let peers = |id| nodes.iter().filter(move |it| it.id != id).map(|it| (it, "quic"));
+    let peers = |id| nodes.iter().filter(move |node| node.id != id).map(|peer| (peer, "quic"));
     until(|| nodes.iter().all(|node| has_links(node, peers(node.id))));
 }
 
 /// Returns the number of alarms about QUIC.
 fn fallbacks(node: &Node) -> Option<usize> {
     let status = node.status()?;
-    Some(items(&status["alarms"]).iter().filter(|it| it.to_string().contains("QUIC")).count())
+    Some(items(&status["alarms"]).iter().filter(|alarm| alarm.to_string().contains("QUIC")).count())
 }

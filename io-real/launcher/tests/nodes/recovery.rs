@@ -20,9 +20,10 @@ const CHECK_REPLICAS: &str = "select shardforge_check_replicas()";
 /// `SCALE` is the number of rounds.
 #[test]
 fn reloads_timeouts_and_deadlocks_take_effect() {
-    let (cluster, mut figures) =
-        (insecure(3, "sharding.initial_shard_count = 4"), Figures::default());
-    let (nodes, node) = (&cluster.nodes, &cluster.nodes[1]);
+    let cluster = insecure(3, "sharding.initial_shard_count = 4");
+    let mut figures = Figures::default();
+    let nodes = &cluster.nodes;
+    let node = &cluster.nodes[1];
     let text = fs::read_to_string(&node.config).unwrap();
     load(node, 100);
     for round in 1..=scale(1) {
@@ -62,8 +63,9 @@ fn reloads_timeouts_and_deadlocks_take_effect() {
 /// because it reads some files only at its start.
 #[test]
 fn flipped_bits_are_repaired() {
-    let store = ["*.sst", "MANIFEST-*", "CURRENT"].map(|it| format!("shards/shard_0001/data/{it}"));
-    let raft = ["segment-*", "votes-*"].map(|it| format!("cluster/metadata/raft/{it}"));
+    let store = ["*.sst", "MANIFEST-*", "CURRENT"]
+        .map(|pattern| format!("shards/shard_0001/data/{pattern}"));
+    let raft = ["segment-*", "votes-*"].map(|pattern| format!("cluster/metadata/raft/{pattern}"));
     let settings = "storage.block_cache_size_mb = 1\nstorage.row_cache_size_mb = 1\nraft.max_log_entries = 100";
     let mut figures = Figures::default();
     for kind in store.iter().chain(&raft) {
@@ -76,12 +78,14 @@ fn flipped_bits_are_repaired() {
         }
         let expected = nodes[0].query(DIGEST);
         for round in 0..scale(2) {
-            let (at, is_running) = (fastrand::usize(..3), round % 2 == 1);
+            let at = fastrand::usize(..3);
+            let is_running = round % 2 == 1;
             until(|| !files(&nodes[at].data, kind).is_empty());
             if !is_running {
                 nodes[at].stop();
             }
-            let (start, began) = (nodes[at].log().len(), Instant::now());
+            let start = nodes[at].log().len();
+            let began = Instant::now();
             flip(&largest(&nodes[at].data, kind), |size| fastrand::usize(..size));
             if is_running && store.contains(kind) {
                 assert_eq!(nodes[at].query(DIGEST), expected);
@@ -131,8 +135,10 @@ fn damage_on_all_nodes_is_reported_and_spares_other_rows() {
 #[test]
 fn backups_under_load_restore_their_snapshot() {
     let source = insecure(1, "sharding.initial_shard_count = 2");
-    let (old, new) = (&source.nodes[0], &insecure(3, "sharding.initial_shard_count = 5").nodes);
-    let (bucket, mut figures) = (env::var("TARGET").ok(), Figures::default());
+    let old = &source.nodes[0];
+    let new = &insecure(3, "sharding.initial_shard_count = 5").nodes;
+    let bucket = env::var("TARGET").ok();
+    let mut figures = Figures::default();
     let target = bucket.as_deref().unwrap_or("n1/system/backups");
     let run = |verb, node: &Node| old.run(&format!("{verb} {target} --url {}", node.url()));
     load(old, scale(5) * 1000);
@@ -150,7 +156,7 @@ fn backups_under_load_restore_their_snapshot() {
     println!("{line}");
     writers.check(&source.nodes);
 
-    let snapshot = line.split_whitespace().find_map(|it| it.strip_prefix("snapshot=")).unwrap();
+    let snapshot = line.split_whitespace().find_map(|word| word.strip_prefix("snapshot=")).unwrap();
     let sums =
         format!("{DIGEST}; select count(*), sum(id) from written; select * from heap order by 1");
     let expected = old.query(&format!("begin; set transaction snapshot '{snapshot}'; {sums}"));
@@ -191,8 +197,9 @@ fn load(node: &Node, rows: usize) {
 /// Returns the index of the first data shard's leader, from the status of the first node.
 fn leader(nodes: &[Node]) -> Option<usize> {
     let status = nodes[0].status()?;
-    let leader =
-        items(&status["nodes"]).iter().find(|it| it["id"] == status["shards"][1]["leader"])?;
+    let leader = items(&status["nodes"])
+        .iter()
+        .find(|member| member["id"] == status["shards"][1]["leader"])?;
     nodes.iter().position(|node| leader["peer_addr"] == node.peer)
 }
 
@@ -200,7 +207,8 @@ fn leader(nodes: &[Node]) -> Option<usize> {
 #[track_caller]
 fn settle(nodes: &[Node]) -> usize {
     nodes.iter().for_each(wait_serving);
-    let (mut found, mut printed) = (None, Instant::now());
+    let mut found = None;
+    let mut printed = Instant::now();
     until(|| {
         let Some(status) = nodes[0].status() else { return false };
         if 60 <= printed.elapsed().as_secs() {
@@ -233,7 +241,8 @@ impl Figures {
     }
 
     fn time<T>(&mut self, name: &str, action: impl FnOnce() -> T) -> T {
-        let (began, result) = (Instant::now(), action());
+        let began = Instant::now();
+        let result = action();
         self.add(name, began.elapsed());
         result
     }

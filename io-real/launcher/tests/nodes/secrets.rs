@@ -111,7 +111,8 @@ fn with_canaries(key: Option<&str>) -> Cluster {
         .assert_has("permission denied");
     node.psql_with("user=ann password='canary wrong'", "").exits(2);
     node.psql("select * from pg_authid").assert_lacks("canary");
-    let (url, key_file) = (node.url(), key.map_or("", |_| "--key-file keys"));
+    let url = node.url();
+    let key_file = key.map_or("", |_| "--key-file keys");
     node.run(&format!("backup full backup {key_file} --url {url} --certs certs")).exits(0);
     node.run(&format!("check --url {url} --certs certs")).exits(0);
     node.operate("status").exits(0);
@@ -180,15 +181,22 @@ fn a_flood_of_the_audit_log_loses_no_grant() {
     node.stop();
     node.run(VERIFY_AUDIT).exits(0);
     let records = audited(node, "object", "table public.t");
-    let changes = records[1..].iter().map(|it| ["action", "grantee"].map(|key| it[key].clone()));
+    let changes =
+        records[1..].iter().map(|record| ["action", "grantee"].map(|key| record[key].clone()));
     assert_eq!(Vec::from_iter(changes), [["grant", "ann"], ["revoke", "ann"]].repeat(100));
     assert!(!audited(node, "event", "lost").is_empty());
 }
 
 /// Returns the complete records of the audit log in which a field has a value.
 fn audited(node: &Node, field: &str, value: &str) -> Vec<Value> {
-    let text: String =
-        files(&node.data, AUDIT_FILES).iter().map(|it| fs::read_to_string(it).unwrap()).collect();
-    let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n') && it.contains(value));
-    lines.map(|line| line.parse::<Value>().unwrap()).filter(|it| it[field] == value).collect()
+    let text: String = files(&node.data, AUDIT_FILES)
+        .iter()
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect();
+    let lines =
+        text.split_inclusive('\n').filter(|line| line.ends_with('\n') && line.contains(value));
+    lines
+        .map(|line| line.parse::<Value>().unwrap())
+        .filter(|record| record[field] == value)
+        .collect()
 }

@@ -59,7 +59,7 @@ impl<S: Read + Write> Session<S> {
             let (kind, body) =
                 self.receive().map_err(|error| io::Error::other(format!("{error}: {lines:?}")))?;
             let text = String::from_utf8_lossy(&body);
-            let field = |name| text.split('\0').find_map(|it| it.strip_prefix(name)).unwrap();
+            let field = |name| text.split('\0').find_map(|part| part.strip_prefix(name)).unwrap();
             match kind {
                 b'Z' => return Ok(lines.join("\n")),
                 b'R' if body != [0; 4] => return Err(io::Error::other("a password is required")),
@@ -93,7 +93,8 @@ impl<S: Read + Write> Session<S> {
 
 /// Returns the values of a row with `|` between them. A null is empty.
 fn row(body: &[u8]) -> String {
-    let (mut rest, mut values) = (&body[2..], Vec::new());
+    let mut rest = &body[2..];
+    let mut values = Vec::new();
     while let Some((length, tail)) = rest.split_first_chunk() {
         let value;
         (value, rest) = tail.split_at(i32::from_be_bytes(*length).max(0) as usize);
@@ -123,7 +124,8 @@ impl Ask for Node {
     }
 
     fn ask(&self, sql: &str) -> String {
-        let answer = Session::open(&self.sql, "postgres").and_then(|mut it| it.try_ask(sql));
+        let answer =
+            Session::open(&self.sql, "postgres").and_then(|mut session| session.try_ask(sql));
         answer.unwrap_or_else(|error| format!("ERROR: {error}"))
     }
 }

@@ -83,7 +83,9 @@ pub(crate) fn files(folder: &Path, pattern: &str) -> Vec<PathBuf> {
 /// Returns the largest file that matches a pattern, or a random one of several.
 #[track_caller]
 pub(crate) fn largest(folder: &Path, pattern: &str) -> PathBuf {
-    let size = |path: &PathBuf| (fs::metadata(path).map_or(0, |it| it.len()), fastrand::u32(..));
+    let size = |path: &PathBuf| {
+        (fs::metadata(path).map_or(0, |metadata| metadata.len()), fastrand::u32(..))
+    };
     files(folder, pattern).into_iter().max_by_key(size).expect(pattern)
 }
 

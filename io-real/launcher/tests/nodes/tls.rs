@@ -40,9 +40,11 @@ fn three_nodes_encrypt_and_check_certificates() {
     the_peer_port_refuses_strangers(one);
 
     let first = shown_certificate(one);
-    logs(one, "the old ones stay", |it| copy(it, "certs/node-2.key", "certs/node-1.key"));
+    logs(one, "the old ones stay", |node| copy(node, "certs/node-2.key", "certs/node-1.key"));
     assert_eq!(shown_certificate(one), first);
-    logs(one, "expires soon", |it| it.run("cert node 1 127.0.0.1 --certs certs --days 9").exits(0));
+    logs(one, "expires soon", |node| {
+        node.run("cert node 1 127.0.0.1 --certs certs --days 9").exits(0)
+    });
     assert_ne!(shown_certificate(one), first);
 
     for node in [&one, &two] {
@@ -58,13 +60,13 @@ fn the_peer_port_refuses_strangers(node: &mut Node) {
     node.run("cert client ann --certs certs").exits(0);
     node.run("cert client old --certs certs --days 0").exits(0);
     let status = format!("status --peer-addr {}", node.peer);
-    logs(node, "does not use TLS", |it| it.run(&status).exits(1).assert_has("needs --certs"));
-    let visit = |it: &Node, identity| tls(it, &it.peer, identity, "h2")?.read(&mut [0]);
-    logs(node, "another authority", |it| visit(it, Some("other/client-postgres")));
-    logs(node, "no certificates", |it| visit(it, None));
-    logs(node, "neither a node nor", |it| visit(it, Some("certs/client-ann")));
+    logs(node, "does not use TLS", |node| node.run(&status).exits(1).assert_has("needs --certs"));
+    let visit = |node: &Node, identity| tls(node, &node.peer, identity, "h2")?.read(&mut [0]);
+    logs(node, "another authority", |node| visit(node, Some("other/client-postgres")));
+    logs(node, "no certificates", |node| visit(node, None));
+    logs(node, "neither a node nor", |node| visit(node, Some("certs/client-ann")));
     let plain = [SSL_REQUEST, b"plain bytes"].concat();
-    logs(node, "client refused", |it| connect(&it.sql)?.write_all(&plain));
+    logs(node, "client refused", |node| connect(&node.sql)?.write_all(&plain));
     until(|| {
         let _ = visit(node, Some("certs/client-old"));
         node.log().contains("expired")
@@ -80,8 +82,8 @@ fn client_certificates_replace_passwords() {
     let suite = "security.cipher_suites = ['TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384']";
     let node = &mut secure(1, &format!("security.client_auth_required = true\n{suite}")).nodes[0];
     node.run("cert client ann --certs certs").exits(0);
-    let (ann, log_in) =
-        (certificate("ann"), |options: &str| node.psql_with(options, "select user"));
+    let ann = certificate("ann");
+    let log_in = |options: &str| node.psql_with(options, "select user");
     log_in(&ann).exits(2);
     node.psql_with(&certificate("postgres"), "create user ann").exits(0);
     assert_eq!(log_in(&ann).exits(0), "ann");
@@ -99,7 +101,8 @@ fn client_certificates_replace_passwords() {
 fn failed_logins_and_silent_connections_are_limited() {
     raise_file_limit();
     let node = &secure(1, "").nodes[0];
-    let (silent, mut half) = (connect(&node.sql).unwrap(), connect(&node.sql).unwrap());
+    let silent = connect(&node.sql).unwrap();
+    let mut half = connect(&node.sql).unwrap();
     half.write_all(SSL_REQUEST).unwrap();
     node.psql("create user ann password 'right'");
     let attempt = |user, password| {
@@ -185,7 +188,8 @@ fn shown_certificate(node: &Node) -> String {
 /// Returns the bytes between psql and a node.
 fn captured(node: &Node, options: &str, sql: &str) -> String {
     fn relay(mut from: &TcpStream, mut to: &TcpStream) -> String {
-        let (mut seen, mut chunk) = (Vec::new(), [0; 4096]);
+        let mut seen = Vec::new();
+        let mut chunk = [0; 4096];
         while let Ok(length @ 1..) = from.read(&mut chunk) {
             seen.extend(&chunk[..length]);
             let _ = to.write_all(&chunk[..length]);
@@ -194,9 +198,11 @@ fn captured(node: &Node, options: &str, sql: &str) -> String {
         String::from_utf8_lossy(&seen).into_owned()
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, address) = (listener.local_addr().unwrap().port(), node.sql.clone());
+    let port = listener.local_addr().unwrap().port();
+    let address = node.sql.clone();
     let seen = thread::spawn(move || {
-        let (client, server) = (listener.accept().unwrap().0, connect(&address).unwrap());
+        let client = listener.accept().unwrap().0;
+        let server = connect(&address).unwrap();
         thread::scope(|scope| {
             let answers = scope.spawn(|| relay(&server, &client));
             relay(&client, &server) + &answers.join().unwrap()

@@ -58,7 +58,8 @@ async fn greet(quic: Quic, incoming: Incoming, service: PeerService) -> Fallible
         .verify(&connection, generation)
         .inspect_err(|reason| close(&connection, &Status::permission_denied(reason.to_string())))?;
     let reception = service.reception(Some(&peer.identity))?;
-    let (position, copies_used) = (Mutex::default(), service.copies_used);
+    let position = Mutex::default();
+    let copies_used = service.copies_used;
     Ok(QuicReceiver { connection, peer, reception, position, copies_used })
 }
 

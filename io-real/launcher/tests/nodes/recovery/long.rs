@@ -41,7 +41,8 @@ fn a_partitioned_leader_is_replaced() {
 
 fn fail_over(fail: fn(&mut Node), recover: fn(&mut Node)) {
     let nodes = &mut insecure(3, "").nodes;
-    let (writers, mut figures) = (Writers::start(nodes), Figures::default());
+    let writers = Writers::start(nodes);
+    let mut figures = Figures::default();
     for _ in 0..scale(20) {
         sleep_ms(1000);
         let victim = settle(nodes);
@@ -63,7 +64,8 @@ fn a_slow_leader_is_replaced() {
     let mut figures = Figures::default();
     for _ in 0..scale(20) {
         let nodes = &mut insecure(3, "").nodes;
-        let (writers, began) = (Writers::start(nodes), Instant::now());
+        let writers = Writers::start(nodes);
+        let began = Instant::now();
         nodes[0].signal(Signal::STOP);
         while nodes[1..].iter().all(|node| logged(node, "s1 is led by") == 0) {
             assert!(began.elapsed() < LONG_LIMIT, "the leader stays");
@@ -91,7 +93,8 @@ fn full_disks_refuse_writes_until_space_is_free() {
         }
         cluster.found();
         let nodes = &cluster.nodes;
-        let (writers, mut figures) = (Writers::start(nodes), Figures::default());
+        let writers = Writers::start(nodes);
+        let mut figures = Figures::default();
         load(&nodes[0], 1000);
         for round in 0..scale(20) {
             for (name, offsets) in [("leader", 0..1), ("follower", 1..2), ("all", 0..3)] {

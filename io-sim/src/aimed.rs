@@ -182,8 +182,10 @@ impl World {
 
     /// Returns the fault for a hit on node `here`. `None` if its target does not exist.
     fn fault_of(&mut self, aimed: AimedFault, here: NodeId, hit: MarkHit) -> Option<Fault> {
+        // Resolve the shard and the node that the fault is aimed at.
         let data_shard = self.present(hit.shard.unwrap_or(SYSTEM_SHARD).max(ShardId(1)));
-        let (shard, down) = (hit.shard.unwrap_or(data_shard), aimed.down);
+        let shard = hit.shard.unwrap_or(data_shard);
+        let down = aimed.down;
         let id = match (aimed.target, hit.partner) {
             (FaultTarget::Here, _) => here,
             (FaultTarget::Partner, Some(partner)) => NodeId::machine(partner.machine_number()),
@@ -212,7 +214,8 @@ impl World {
             Blow::MuteShard => part(PartFault::Messages(MessageFault::mute(shard))),
             Blow::StopSystemShard => part(PartFault::Messages(MessageFault::stop(SYSTEM_SHARD))),
             Blow::Store(harm) => {
-                let (node, shard) = (Some(id), hit.shard);
+                let node = Some(id);
+                let shard = hit.shard;
                 part(PartFault::Store(StoreFault { node, shard, operation: None, harm }))
             }
             Blow::StallLog => part(PartFault::Log(id)),

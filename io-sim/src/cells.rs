@@ -68,7 +68,7 @@ impl HostCells {
 
     /// Returns the session cells.
     pub fn iter(&self) -> impl Iterator<Item = &SessionCell> {
-        self.threads.values().map(|own| &own.cell)
+        self.threads.values().map(|thread| &thread.cell)
     }
 }
 
@@ -112,7 +112,8 @@ impl World {
             Some(earlier) => earlier.append(&batch),
             None => {
                 host.cells.mail = Some(batch);
-                let (life, delay) = (host.life, self.wake_time());
+                let life = host.life;
+                let delay = self.wake_time();
                 self.after(delay, Event::Cell(id, life, to));
             }
         }
@@ -133,7 +134,8 @@ impl World {
         let Some(thread) = host.cells.threads.get_mut(&cell) else { return };
         let earliest = thread.free_at.max(thread.paused_until).max(self.now + delay);
         thread.turn_at = (!thread.queue.is_empty()).then_some(earliest);
-        let due = thread.cell.deadline().map(|own| host.clock.truth_of(own.at).max(earliest));
+        let due =
+            thread.cell.deadline().map(|deadline| host.clock.truth_of(deadline.at).max(earliest));
         let due = due.filter(|due| {
             thread.queue.is_empty() && thread.wake_at.is_none_or(|planned| *due < planned)
         });
@@ -162,16 +164,22 @@ impl World {
     }
 
     fn cell_turn(&mut self, id: NodeId, cell: CellId, input: Input) {
-        let _knobs = MachineLimits::of(&self.limits, id).map(|own| own.knobs.enter());
+        let _knobs = MachineLimits::of(&self.limits, id).map(|limits| limits.knobs.enter());
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let Some(thread) = host.cells.threads.get_mut(&cell) else { return };
         self.handled += 1;
         let is_background = matches!(input, Input::BackgroundTurn);
-        let (taken, before, mut effects) = (bytes_in(&input), work::total(), Vec::new());
+
+        // Handle the input, and count its work.
+        let taken = bytes_in(&input);
+        let before = work::total();
+        let mut effects = Vec::new();
         let arrival = host.costs.input(self.now, cell, &input);
         let hits =
             mark::hits_of(|| effects.extend(thread.cell.handle(host.clock.now(self.now), input)));
         let units = work::total().wrapping_sub(before);
+
+        // The cell is busy for the simulated time of that work.
         let took = match host.slowness {
             0 if is_background => SLICE_TIME,
             slowness => {
@@ -180,6 +188,8 @@ impl World {
         };
         thread.free_at = self.now + took;
         thread.is_background_queued &= !is_background;
+
+        // Background work gets one turn at the end of the queue.
         if thread.cell.has_background()
             && !std::mem::replace(&mut thread.is_background_queued, true)
         {
@@ -189,6 +199,8 @@ impl World {
             host.longest_cell_turn =
                 Turn { units, bytes: taken.max(effects.iter().map(bytes_out).sum()) };
         }
+
+        // A fault at a mark can stop the node before it performs the effects.
         if self.pass_marks(id, hits) {
             let mut ready = VecDeque::new();
             effects.into_iter().for_each(|effect| self.perform(id, effect, &mut ready));
@@ -212,7 +224,9 @@ impl World {
     /// Stops the process of a node for a time. If it has several cells, each second pause stops only one of them.
     pub(crate) fn pause(&mut self, id: NodeId, time: Duration) {
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.is_up()) else { return };
-        let (until, life, count) = (self.now + time, host.life, host.config.cells as u64);
+        let until = self.now + time;
+        let life = host.life;
+        let count = host.config.cells as u64;
         let only = (1 < count && self.cell_rng.chance(0.5))
             .then(|| CellId(self.cell_rng.below(count) as usize));
         if only.is_none_or(|cell| cell == STORAGE_CELL) {

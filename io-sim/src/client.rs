@@ -171,7 +171,8 @@ impl Client {
     }
 
     fn ready(&mut self, status: TransactionStatus) -> Outcome {
-        let (rows, tags) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.tags));
+        let rows = std::mem::take(&mut self.rows);
+        let tags = std::mem::take(&mut self.tags);
         let error = self.error.take();
         let greeting = matches!(self.link, Link::Greeting(..));
         if let Some((node, session)) = self.session() {

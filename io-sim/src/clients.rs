@@ -43,7 +43,8 @@ impl World {
     fn send_query(&mut self, id: NodeId, session: SessionId, sql: String) {
         if let Some(sql) = sql.strip_prefix(PARSE_ONLY) {
             let [parse, .., sync] = extended(sql.to_owned());
-            let (life, delay) = (self.hosts[&id].life, self.net.latency(&mut self.net_rng));
+            let life = self.hosts[&id].life;
+            let delay = self.net.latency(&mut self.net_rng);
             for request in [parse, ClientRequest::DescribeStatement(String::new()), sync] {
                 self.after(delay, Event::Request(id, life, session, request));
             }
@@ -59,7 +60,8 @@ impl World {
         };
         let pauses =
             [(); 5].map(|()| if rng.chance(0.3) { self.net.latency(rng) } else { Duration::ZERO });
-        let (life, mut delay) = (self.hosts[&id].life, self.net.latency(&mut self.net_rng));
+        let life = self.hosts[&id].life;
+        let mut delay = self.net.latency(&mut self.net_rng);
         for (request, pause) in extended(sql).into_iter().zip(pauses) {
             self.after(delay, Event::Request(id, life, session, request));
             delay += pause;

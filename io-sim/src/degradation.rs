@@ -80,12 +80,11 @@ impl FaultPlan {
                 continue;
             }
             self.classes.push(class);
+            // A chosen class gets one to three periods, each with one event at its start and one at its end.
             for _ in 0..rng.between(1, 3) {
                 let at = length * rng.below(1_000) as u32 / 1_000;
-                let (end, one) = (
-                    at + Duration::from_millis(rng.between(300, 4_000)),
-                    rng.pick(nodes).copied().unwrap_or_default(),
-                );
+                let end = at + Duration::from_millis(rng.between(300, 4_000));
+                let one = rng.pick(nodes).copied().unwrap_or_default();
                 let mut period = |from, to| self.events.extend([(at, from), (end, to)]);
                 match class {
                     FaultClass::DiskFull => {
@@ -202,6 +201,7 @@ impl Host {
         let kind = |store: ShardId| degradations.damage.get(&store).copied();
         let damaged = |store| StorageError::Damaged { store, what: "checksum mismatch".to_owned() };
         Some(match *effect {
+            // A full disk refuses the effects that need space.
             StorageEffect::Work(token, WorkerRequest::Append(..)) if is_full => {
                 StorageEvent::Worked(token, Err(StorageError::DiskFull))
             }
@@ -214,6 +214,7 @@ impl Host {
             StorageEffect::Install { token, .. } if is_full => {
                 StorageEvent::Installed(token, Err(StorageError::DiskFull))
             }
+            // The kind of damage determines which operations of the store fail.
             StorageEffect::Write(store, _) if kind(store)? == Damage::Compaction => {
                 StorageEvent::WriteFailed(store, damaged(store))
             }
@@ -238,6 +239,7 @@ impl Host {
             StorageEffect::Open(token, store) if kind(store)? == Damage::Manifest => {
                 StorageEvent::Opened(token, Err(damaged(store)))
             }
+            // After the store is opened again, only the damaged block remains.
             StorageEffect::Open(_, store) if kind(store)? == Damage::Compaction => {
                 degradations.damage.insert(store, Damage::Block);
                 return None;
@@ -248,6 +250,7 @@ impl Host {
             StorageEffect::Copy { token, from, .. } if kind(from)? == Damage::Compaction => {
                 StorageEvent::Done(token, Err(damaged(from)))
             }
+            // A copy inherits a damaged block.
             StorageEffect::Copy { from, to, .. } if kind(from)? == Damage::Block => {
                 degradations.damage.insert(to, Damage::Block);
                 return None;
@@ -256,6 +259,7 @@ impl Host {
                 degradations.damage.remove(&store);
                 return None;
             }
+            // The damage shows when the first chunk of the snapshot is read.
             StorageEffect::OpenSnapshot(token, store) => {
                 degradations.unread.remove(&token);
                 if kind(store)? != Damage::Manifest {

@@ -225,8 +225,7 @@ impl Disk {
 
     /// Returns the number of segments that the node has written and not retired.
     pub fn segments(&self) -> usize {
-        let is_kept =
-            |file: &&LogFile| matches!(file, LogFile::Segment(own) if !self.retired.contains(own));
+        let is_kept = |file: &&LogFile| matches!(file, LogFile::Segment(segment) if !self.retired.contains(segment));
         self.durable.keys().filter(is_kept).count()
     }
 

@@ -153,7 +153,8 @@ impl Host {
         self.serving = false;
         self.granted.clear();
         self.disk.shadow.begin_process();
-        let (seed, now) = (Seed(seed.wrapping_add(self.life)), self.clock.now(truth));
+        let seed = Seed(seed.wrapping_add(self.life));
+        let now = self.clock.now(truth);
         let config =
             CoreConfig { heap: Some(self.degradations.heap.clone()), ..self.config.clone() };
         self.node = Some(Node::new(self.id, config, seed, now));

@@ -143,7 +143,8 @@ impl Machines {
 
     /// Drops a node and cuts the power of its machine. Returns whether there were unsynced log writes.
     pub fn crash(&self, id: NodeId) -> bool {
-        let (mut host, mut rng) = (self.host(id), self.rng.borrow_mut());
+        let mut host = self.host(id);
+        let mut rng = self.rng.borrow_mut();
         self.inlets.borrow_mut().remove(&id);
         host.node = None;
         host.serving = false;

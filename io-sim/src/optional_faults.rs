@@ -26,6 +26,8 @@ impl FaultPlan {
     /// Adds the extra classes of a seed, within a safety phase of `length`.
     pub fn add_extra(&mut self, seed: u64, nodes: &[NodeId], length: Duration, has_schema: bool) {
         let mut rng = Rng::stream(seed, "extra faults");
+
+        // Slow down frames, flushes and the installation of snapshots.
         if rng.chance(CLASS_ON) {
             self.weather.late = [0.000_1, 0.001, 0.01][rng.below(3) as usize];
             self.classes.push(FaultClass::LateFrames);
@@ -38,6 +40,8 @@ impl FaultPlan {
             self.store_times.install = Duration::from_millis(rng.between(50, 2_000));
             self.classes.push(FaultClass::SlowInstall);
         }
+
+        // Aim faults at the steps of schema changes.
         if has_schema && Rng::stream(seed, "schema strikes").chance(SCHEMA_FAULTS_ON) {
             self.add_aimed_faults(Rng::stream(seed, "schema strikes"), &SCHEMA_STEPS, length);
         }

@@ -39,8 +39,10 @@ impl World {
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
                 let Some(host) = self.hosts.get_mut(&id) else { return };
+                // A sync completes after the sync time of the disk.
                 if host.disk.append(ticket, writes) {
-                    let (after, life) = (host.sync_time, host.life);
+                    let after = host.sync_time;
+                    let life = host.life;
                     self.after(after, Event::Synced(id, life));
                 }
             }
@@ -51,6 +53,7 @@ impl World {
             }
             Effect::Storage(effect) => self.perform_storage(id, effect, ready),
             Effect::AnswerClient { session, replies } => {
+                // The replies of a session arrive in their order, after the latency of the network.
                 let latency = self.net.latency(&mut self.net_rng);
                 let latency = self.in_order(id, session, latency);
                 self.crash_after_ack(id, &replies, latency);
@@ -113,6 +116,7 @@ impl World {
     }
 
     fn perform_storage(&mut self, id: NodeId, effect: StorageEffect, ready: &mut VecDeque<Input>) {
+        // A degradation or a fault of the store can fail the effect, or stall it.
         if let Some(event) = self
             .hosts
             .get_mut(&id)
@@ -124,6 +128,8 @@ impl World {
             ControlFlow::Break(event) => return ready.push_back(Input::StorageCompleted(event)),
             ControlFlow::Continue(stall) => stall,
         };
+
+        // Draw the time that the operation takes.
         let installs = matches!(effect, StorageEffect::Install { .. });
         let slow = match &effect {
             StorageEffect::Flush(..) | StorageEffect::Copy { .. } => {
@@ -145,6 +151,8 @@ impl World {
         let slow = slow + if installs { host.install_time } else { Duration::ZERO };
         host.slow_installs += u64::from(installs && !host.install_time.is_zero());
         let life = host.life;
+
+        // A flush takes effect only at its end. With real times, it covers only the writes before its start.
         if let StorageEffect::Flush(_, store) = effect {
             let written = host.stores.store(store).map_or(0, |store| store.unflushed_count());
             let covered = if self.real_times { written } else { usize::MAX };
@@ -167,6 +175,8 @@ impl World {
             );
             return self.after_stall(stall, slow + took, Event::Storage(id, life, event));
         }
+
+        // Any other effect is performed now, and only its answer can be delayed.
         let Some(event) = host.stores.perform(effect) else { return };
         if slow.is_zero() && stall.is_none() {
             ready.push_back(Input::StorageCompleted(event));

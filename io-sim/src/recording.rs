@@ -90,6 +90,7 @@ impl Recording {
         self.next_sample = now + SAMPLE_EVERY;
         let index = |at: Option<LogPosition>| at.map_or(0, |at| at.index);
         for host in hosts.values() {
+            // A sample has the fault, the Raft state of each replica and the alarms of a node.
             let replicas = host.node.iter().flat_map(Node::raft_status).map(|(_, raft)| {
                 (
                     format!("{:?}", raft.role),
@@ -107,6 +108,7 @@ impl Recording {
                 replicas.collect(),
                 alarms.collect(),
             );
+            // Keep the sample only if it differs from the previous one.
             let samples = self.nodes.entry(host.id.machine_number()).or_default();
             if samples
                 .last()

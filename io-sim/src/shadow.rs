@@ -69,6 +69,8 @@ impl Shadow {
 
     fn record(&mut self, shard: ShardId, record: LogRecord) {
         let group = self.groups.entry(shard).or_default();
+
+        // A truncation directly after a `Suspect` record counts its entries as lost.
         let is_suspect = matches!(record, LogRecord::Suspect { .. });
         let follows_suspect = std::mem::replace(&mut group.follows_suspect, is_suspect);
         match record {
@@ -175,7 +177,8 @@ mod tests {
     const S: ShardId = ShardId(1);
 
     fn entry(term: u64, index: u64) -> LogRecord {
-        let (position, payload) = (LogPosition { term, index }, Bytes::from_static(b"x"));
+        let position = LogPosition { term, index };
+        let payload = Bytes::from_static(b"x");
         LogRecord::Entry(LogEntry { position, kind: EntryKind::COMMAND, payload })
     }
 

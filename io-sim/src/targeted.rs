@@ -32,6 +32,7 @@ pub(crate) struct AckCrash {
 
 impl World {
     pub(crate) fn inject(&mut self, mut fault: Fault) {
+        // Replace the shard of the fault by one that exists now.
         if let Some(shard) = fault.shard_mut() {
             *shard = self.present(*shard);
         }
@@ -97,6 +98,7 @@ impl World {
                 self.cut_follower(shard, down, tries);
             }
             Fault::CutAndKill { shard, leader, spared, down, tries } => {
+                // The spared follower must have the whole log of the leader. Otherwise let it catch up, and try again.
                 if 0 < tries && self.log_end(shard, leader) != self.log_end(shard, spared) {
                     self.net.join(leader, spared);
                     let again = Fault::CutAndKillFollowers(shard, down, tries - 1);

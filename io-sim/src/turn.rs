@@ -60,9 +60,12 @@ impl World {
             host.backlog.push_back(input);
             return;
         }
-        let _knobs = MachineLimits::of(&self.limits, id).map(|own| own.knobs.enter());
-        let (mut first, mut ready) = (host.with_mail(input), VecDeque::new());
+        let _knobs = MachineLimits::of(&self.limits, id).map(|limits| limits.knobs.enter());
+        let mut first = host.with_mail(input);
+        let mut ready = VecDeque::new();
         let mut effects = std::mem::take(&mut self.effects);
+
+        // Handle the input, and then the inputs that its effects produce at once.
         while let Some(input) = first.next().or_else(|| ready.pop_front()) {
             if !self.turn(id, input, &mut effects) {
                 return;
@@ -72,6 +75,7 @@ impl World {
                 self.perform(id, effect, &mut ready);
                 self.count_effect(id, work::total().wrapping_sub(before), ready.back());
             }
+            // A node that has halted ends like a killed process.
             if let Some(host) = self.hosts.get_mut(&id).filter(|host| host.halted.is_some()) {
                 host.disk.kill();
                 host.stores.crash(&mut self.disk_rng);
@@ -86,10 +90,13 @@ impl World {
                 while let Some(input) = ready.pop_back() {
                     host.backlog.push_front(input);
                 }
-                let (life, delay) = (host.life, host.free_at.since(self.now));
+                let life = host.life;
+                let delay = host.free_at.since(self.now);
                 self.after(delay, Event::Free(id, life));
             }
         }
+
+        // Keep the buffer of effects for the next input.
         self.effects = effects;
         self.plan_wake(id);
     }
@@ -103,10 +110,13 @@ impl World {
         self.handled += 1;
         // As in the server, a background turn waits only for the inputs that have arrived before it.
         host.turn_planned &= !matches!(input, Input::BackgroundTurn);
-        let (taken, before) = (bytes_in(&input), work::total());
+        let taken = bytes_in(&input);
+        let before = work::total();
         if let Input::StorageCompleted(StorageEvent::WriteFailed(store, _)) = input {
             self.parts.stores.unreported.remove(&(id, store));
         }
+
+        // Handle the input and collect the marks that it passes. In some runs a panic counts as a crash.
         let arrival = host.costs.input(self.now, STORAGE_CELL, &input);
         let handle = || mark::hits_of(|| effects.extend(node.handle(now, input)));
         let handled = if self.panics_are_crashes {
@@ -120,12 +130,16 @@ impl World {
             return false;
         };
         host.member = node.id();
+
+        // Record the work of this turn for the checkers, or that of a session cell's turn if it is larger.
         let units = work::total().wrapping_sub(before);
         let long = LONG_UNITS < units;
         let given = if long { effects.iter().map(bytes_out).sum() } else { 0 };
-        let (own, of_cells) =
-            (Turn { units, bytes: taken.max(given) }, std::mem::take(&mut host.longest_cell_turn));
-        host.last_turn = if units < of_cells.units { of_cells } else { own };
+        let own_turn = Turn { units, bytes: taken.max(given) };
+        let of_cells = std::mem::take(&mut host.longest_cell_turn);
+        host.last_turn = if units < of_cells.units { of_cells } else { own_turn };
+
+        // The node is busy for the simulated time of the work.
         let time = arrival + host.costs.work(self.now, STORAGE_CELL, units, effects);
         host.work(self.now, time);
         host.free_at += host.degradations.input_time;
@@ -173,7 +187,8 @@ impl World {
         let at = host.clock.truth_of(deadline.at).max(self.now);
         if host.wake_at != Some(at) || at == self.now {
             host.wake_at = Some(at);
-            let (life, delay) = (host.life, at.since(self.now));
+            let life = host.life;
+            let delay = at.since(self.now);
             self.after(delay, Event::Wake(id, life));
         }
     }
@@ -184,7 +199,8 @@ impl World {
         host.paused_until = None;
         host.backlog.push_back(Input::DeadlineReached);
         if host.is_busy(self.now) {
-            let (life, delay) = (host.life, host.free_at.since(self.now));
+            let life = host.life;
+            let delay = host.free_at.since(self.now);
             return self.after(delay, Event::Free(id, life));
         }
         self.free(id);
@@ -195,11 +211,11 @@ impl World {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let is_earlier = |other: &Input| match (other, &input) {
             (
-                Input::ClientRequested { session: own, .. }
-                | Input::ClientConnected { session: own, .. },
+                Input::ClientRequested { session: queued_session, .. }
+                | Input::ClientConnected { session: queued_session, .. },
                 Input::ClientRequested { session, .. },
-            ) => own == session,
-            (Input::ApiFed(own, _), Input::ApiFed(token, _)) => own == token,
+            ) => queued_session == session,
+            (Input::ApiFed(queued_token, _), Input::ApiFed(token, _)) => queued_token == token,
             // The server's log reports nothing after a failure.
             (Input::LogFailed { .. }, Input::LogPersisted { .. }) => true,
             _ => false, // no order
@@ -307,7 +323,8 @@ mod tests {
 
     #[test]
     fn work_takes_time_and_what_arrives_meanwhile_waits() {
-        let (none, slow) = (answered_after(0), answered_after(10_000));
+        let none = answered_after(0);
+        let slow = answered_after(10_000);
         assert!(none < Duration::from_millis(5), "{none:?}");
         // At least the fixed cost of the input with the query: 30 units of 100 ns.
         assert!(Duration::from_millis(30) <= slow, "{slow:?}");

@@ -202,7 +202,8 @@ impl fmt::Display for PartFault {
 impl FaultPlan {
     /// Returns a phrase for each fault that lasts as long as the plan.
     pub fn conditions(&self) -> Vec<String> {
-        let (weather, times) = (&self.weather, self.store_times);
+        let weather = &self.weather;
+        let times = self.store_times;
         let shares = [
             (weather.loss, "of the frames are lost"),
             (weather.duplication, "of the frames come twice"),

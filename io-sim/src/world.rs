@@ -186,6 +186,8 @@ impl World {
         let address = |machine: u32| format!("n{machine}:7432");
         let join: Vec<String> = (1..=cluster.nodes).map(address).collect();
         let mut hosts = BTreeMap::new();
+
+        // Give each machine its configuration, a clock with its own offset and drift, and its speed.
         for machine in 1..=cluster.nodes {
             let mut config = cluster.config.clone();
             config.peer_addr = address(machine);
@@ -205,6 +207,8 @@ impl World {
             }
             hosts.insert(id, host);
         }
+
+        // Each source of randomness has its own stream, so that the draws of one do not shift those of another.
         let mut world = Self {
             seed,
             now: Mono::ZERO,
@@ -398,7 +402,8 @@ impl World {
 
     pub(crate) fn after(&mut self, delay: Duration, event: Event) {
         self.sequence += 1;
-        let (at, number) = (self.now + delay, self.sequence);
+        let at = self.now + delay;
+        let number = self.sequence;
         self.queue.push(Reverse(Planned { at, number, event: Box::new(event) }));
     }
 
@@ -427,6 +432,7 @@ impl World {
     }
 
     fn step(&mut self) {
+        // Advance the time to the next event.
         let Some(Reverse(Planned { at, event, .. })) = self.queue.pop() else { return };
         self.now = self.now.max(at);
         if let Some(recording) = &mut self.recording {
@@ -493,7 +499,8 @@ impl World {
     }
 
     fn frame_arrived(&mut self, to: NodeId, frame: PeerFrame) {
-        let (from, count) = (frame.from, frame.messages.len());
+        let from = frame.from;
+        let count = frame.messages.len();
         let numbers = [u64::from(from.0), u64::from(to.0), count as u64];
         let what = format_args!("{from} -> {to} {count} messages");
         self.trace.note_often(self.now, numbers, what);
@@ -535,9 +542,9 @@ impl World {
         if host.is_up() || self.now < host.down_until || is_retired {
             return;
         }
-        let _knobs = MachineLimits::of(&self.limits, id).map(|own| {
-            own.settings.iter().for_each(|(set, value)| set(&mut host.config, *value));
-            own.knobs.enter()
+        let _knobs = MachineLimits::of(&self.limits, id).map(|limits| {
+            limits.settings.iter().for_each(|(set, value)| set(&mut host.config, *value));
+            limits.knobs.enter()
         });
         let image = host.start(self.now, seed);
         let life = host.life;

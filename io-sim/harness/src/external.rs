@@ -130,7 +130,8 @@ impl External<'_> {
             }
         }
         steps.sort_by_key(|(at, _)| *at);
-        let (began, mut last) = (self.now(), Duration::ZERO);
+        let began = self.now();
+        let mut last = Duration::ZERO;
         for (at, step) in steps {
             if std::mem::replace(&mut last, at) < at {
                 self.run_for((began + at).since(self.now()));

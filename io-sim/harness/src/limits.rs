@@ -103,7 +103,8 @@ impl DrawnLimits {
     /// Lowers the knobs that are above their bounds.
     fn bounded(mut self) -> Self {
         for (name, percent, other) in KNOB_BOUNDS {
-            let (values, bound) = (self.values(name), self.lowest(other) * percent / 100);
+            let values = self.values(name);
+            let bound = self.lowest(other) * percent / 100;
             if values.iter().any(|value| bound < *value) {
                 self.0.insert(name, values.map(|value| value.min(bound)));
             }
@@ -127,14 +128,18 @@ impl DrawnLimits {
         let value = |knob: &Knob| self.0.get(knob.name).map(|values| values[at]);
         MachineLimits {
             knobs: Knobs::from_fn(|knob| value(knob).unwrap_or(knob.production)),
-            settings: SETTINGS.iter().filter_map(|(own, set)| Some((*set, value(own)?))).collect(),
+            settings: SETTINGS
+                .iter()
+                .filter_map(|(knob, set)| Some((*set, value(knob)?)))
+                .collect(),
         }
     }
 }
 
 /// Draws an end of the range, or a number within it. Each number of binary digits is equally likely.
 fn draw_value(rng: &mut Rng, range: &RangeInclusive<u32>) -> u32 {
-    let (low, high) = (*range.start(), *range.end());
+    let low = *range.start();
+    let high = *range.end();
     match rng.below(8) {
         0..=2 => low,
         3 => high,
@@ -152,12 +157,15 @@ pub fn is_limit(name: &str) -> bool {
 
 /// Returns the limits that a run changes. One of [`Run::default_limits`] is among them only if a bound lowers it.
 pub fn drawn_limits(run: &Run) -> DrawnLimits {
-    let (extras, mut drawn) = (run.extras.of(run.seed), DrawnLimits::default());
+    let extras = run.extras.of(run.seed);
+    let mut drawn = DrawnLimits::default();
     if !extras.contains(&Extra::Limits) || run.named.is_some() || run.application.is_some() {
         return drawn;
     }
     let has_large_data = extras.contains(&Extra::Large) || extras.contains(&Extra::Heavy);
     let share = SHARES[Rng::stream(run.seed, "share of limits").below(4) as usize];
+
+    // Each limit has its own random stream, so that the draws do not depend on each other.
     for knob in KNOBS.iter().chain(SETTINGS.iter().map(|(knob, _)| knob)) {
         let mut rng = Rng::stream(run.seed, &format!("limit {}", knob.name));
         if !rng.chance(share) || run.default_limits.contains(knob.name) {
@@ -169,25 +177,27 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
         drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
     }
+
+    // In some runs, set whole groups of related limits to low values.
     for (stream, names, share) in [
         ("impatient commits", &IMPATIENT[..], IMPATIENT_SHARE),
         ("hasty splits", &HASTY_SPLIT[..], HASTY_SPLIT_SHARE),
     ] {
         let is_low = Rng::stream(run.seed, stream).chance(share);
-        let chosen = KNOBS.iter().filter(|own| {
-            is_low && names.contains(&own.name) && !run.default_limits.contains(own.name)
+        let chosen = KNOBS.iter().filter(|knob| {
+            is_low && names.contains(&knob.name) && !run.default_limits.contains(knob.name)
         });
-        drawn.0.extend(chosen.map(|own| (own.name, [*own.range.start(); VARIANTS])));
+        drawn.0.extend(chosen.map(|knob| (knob.name, [*knob.range.start(); VARIANTS])));
     }
     if Rng::stream(run.seed, "short log").chance(SHORT_LOG_SHARE)
         && !has_large_data
         && !run.default_limits.contains(SHORT_LOG)
     {
-        let chosen = SETTINGS.iter().filter(|(own, _)| own.name == SHORT_LOG);
-        drawn.0.extend(chosen.map(|(own, _)| (own.name, [*own.range.start(); VARIANTS])));
+        let chosen = SETTINGS.iter().filter(|(knob, _)| knob.name == SHORT_LOG);
+        drawn.0.extend(chosen.map(|(knob, _)| (knob.name, [*knob.range.start(); VARIANTS])));
     }
     if Rng::stream(run.seed, "hasty callers").chance(HASTY_SHARE) {
-        let chosen = HASTY.into_iter().filter(|own| !run.default_limits.contains(own.0));
+        let chosen = HASTY.into_iter().filter(|limit| !run.default_limits.contains(limit.0));
         drawn.0.extend(chosen.map(|(name, value)| (name, [value; VARIANTS])));
     }
     // A small log takes few parts between two polls. With slow polls, no attempt of a commit ends in time.

@@ -140,10 +140,9 @@ impl Named {
     pub(crate) fn plan(&self, count: usize) -> FaultPlan {
         let mut plan = FaultPlan { classes: vec![FaultClass::DamagedStore], ..FaultPlan::none() };
         for period in &self.faults {
-            let (at, time) = (
-                Duration::from_millis(period.at_ms.into()),
-                Duration::from_millis(period.for_ms.into()),
-            );
+            // For each node, a period becomes a fault at its start and, if needed, a second one that ends it.
+            let at = Duration::from_millis(period.at_ms.into());
+            let time = Duration::from_millis(period.for_ms.into());
             let nodes: Vec<_> =
                 period.nodes.iter().map(|number| NodeId::machine((*number).into())).collect();
             for &id in &nodes {
@@ -194,10 +193,14 @@ impl Named {
         seen: &Experience,
     ) -> Result<Vec<String>, Violation> {
         let missed = |what: String| Err(Violation::new(Checker::Contract, what));
+
+        // The longest time without a successful write must be within the contract.
         let gap = probe.gaps().max().unwrap_or(Duration::MAX);
         if self.unavailable_ms.is_some_and(|ms| Duration::from_millis(ms) < gap) {
             return missed(format!("no node took a write for {} ms", gap.as_millis()));
         }
+
+        // Clients must have received each expected error, and in time.
         for (state, ms) in &self.errors {
             if seen
                 .errors
@@ -211,8 +214,13 @@ impl Named {
                 return missed(format!("clients must receive {state} within {ms} ms, but {got}"));
             }
         }
-        let (mut notes, mut fault, mut lines) = (notes.iter(), None, Vec::new());
-        let (heal, mut least_ms) = (format!("fault: {}", Fault::Heal), 0);
+
+        // The expected texts must appear in the logs in their order, each in time after the latest fault.
+        let mut notes = notes.iter();
+        let mut fault = None;
+        let mut lines = Vec::new();
+        let heal = format!("fault: {}", Fault::Heal);
+        let mut least_ms = 0;
         for (text, ms) in &self.logs {
             let took = notes.find_map(|(at, note)| {
                 if note.starts_with("fault") {

@@ -55,7 +55,8 @@ impl Shown {
         let line = |(at, fault): &(Duration, Fault)| {
             format!("{:6.3} s  {}", at.as_secs_f64(), fault.sentence())
         };
-        let (schedule, conditions) = (plan.events.iter().map(line).collect(), plan.conditions());
+        let schedule = plan.events.iter().map(line).collect();
+        let conditions = plan.conditions();
         let mut summary = report.summary;
         if 0 < report.committed {
             summary.push(format!(
@@ -77,7 +78,8 @@ impl Shown {
     /// Shows a run that has failed.
     pub fn of_finding(run: &Run, finding: scenario::Finding) -> Self {
         let checker = finding.violation.checker;
-        let (at, dropped) = (finding.at.0 as f64 / 1e9, run.skipped.len());
+        let at = finding.at.0 as f64 / 1e9;
+        let dropped = run.skipped.len();
         let summary = vec![match make(run).1.events.len() {
             0 => format!("Found after {at:.3} s. It needs no scheduled fault."),
             _ if dropped == 0 => format!("Found after {at:.3} s."),

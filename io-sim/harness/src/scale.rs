@@ -28,28 +28,36 @@ pub fn run(nodes: u32, shards: u32, report: impl Fn(String)) -> Result<(), Strin
     let threshold = cluster.config.tuning.placement.threshold_per_mille as usize;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
+
+    // Let the initial cluster settle, and then the grown one.
     for count in [first, nodes.max(first)] {
         let joining = world.ids().len() as u32 + 1..=count;
         joining.for_each(|machine| {
             world.change(Change::Join(NodeId::machine(machine), String::new()))
         });
-        let (before, time) = (world.topology(), await_members(&mut world, count)?);
+        let before = world.topology();
+        let time = await_members(&mut world, count)?;
         let topology = world.topology();
         let moved = topology
             .data_shards()
             .map(|(id, shard)| (&shard.settled.voters - &before.shards[&id].settled.voters).len());
         let held =
             Vec::from_iter(topology.members().map(|(node, _)| topology.shards_on(node).len() - 1));
-        let (least, most) = (held.iter().min().unwrap_or(&0), held.iter().max().unwrap_or(&0));
-        let (moved, seconds) = (moved.sum::<usize>(), time.as_secs());
+        let least = held.iter().min().unwrap_or(&0);
+        let most = held.iter().max().unwrap_or(&0);
+        let moved = moved.sum::<usize>();
+        let seconds = time.as_secs();
         report(format!(
             "{count} nodes, {shards} shards: {least} to {most} replicas on a node after {seconds} s; {moved} have moved"
         ));
+        // The numbers of replicas on the nodes may differ by the threshold of placement, or by one.
         let mean = held.iter().sum::<usize>() / held.len();
         if (mean * threshold).div_ceil(1_000).max(1) < most - least {
             return Err(format!("the nodes are not level: {held:?}"));
         }
     }
+
+    // An idle cluster must not change its topology again.
     let revision = world.topology().revision;
     measure_traffic(&mut world, report);
     if revision == world.topology().revision {
@@ -62,7 +70,8 @@ pub fn run(nodes: u32, shards: u32, report: impl Fn(String)) -> Result<(), Strin
 /// Runs until so many nodes are members and nothing moves. Returns the time until the last change.
 fn await_members(world: &mut World, nodes: u32) -> Result<Duration, String> {
     let began = world.now();
-    let (mut revision, mut changed) = (world.topology().revision, began);
+    let mut revision = world.topology().revision;
+    let mut changed = began;
     while world.now().since(began) < LEVELLING_MAX {
         world.run_for(Duration::from_secs(1));
         let topology = world.topology();
@@ -94,8 +103,8 @@ fn measure_traffic(world: &mut World, report: impl Fn(String)) {
             .iter()
             .zip(&before)
             .map(|(after, before)| (after[column] - before[column]) / STILL_FOR.as_secs());
-        let (mean, most) =
-            (rates.clone().sum::<u64>() / after.len() as u64, rates.max().unwrap_or(0));
+        let mean = rates.clone().sum::<u64>() / after.len() as u64;
+        let most = rates.max().unwrap_or(0);
         report(format!("an idle node sends {mean} {what} a second, the busiest one {most}"));
     }
 }

@@ -86,7 +86,8 @@ impl Run {
 
     /// Returns a run whose workloads and faults are drawn from the seed.
     pub fn of(seed: u64, depth: Depth) -> Self {
-        let (muted, extras) = (BTreeSet::new(), Extras::Drawn);
+        let muted = BTreeSet::new();
+        let extras = Extras::Drawn;
         Self {
             seed,
             variant: 0,
@@ -269,12 +270,16 @@ fn attack(
         world.divide_messages();
     }
     let extras = run.extras.of(run.seed);
+
+    // Install the checkers that run after each input.
     let row_bytes = if extras.contains(&Extra::Large) { limit::ROW_BYTES_MAX } else { 0 };
     let mut watch = Watch::new(judge.clone(), row_bytes);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
     if run.is_inspected() {
         invariants::watch(world, judge);
     }
+
+    // Initialize the cluster, create the tables and start the clients.
     world.init();
     let is_standard = run.application.is_none();
     if is_standard {
@@ -288,10 +293,14 @@ fn attack(
     let Setting { history, stop, .. } = &setting;
     add_clients(world, &setting, &realms, &extras, is_standard);
     let observers = Observers::start(run, world, &setting)?;
+
+    // Run the workloads under the faults and the drawn limits.
     let limits = crate::limits::drawn_limits(run);
     world.limits = limits.of_machines();
     world.schedule(plan);
     world.run_for(run.named.as_ref().map_or(SAFETY_PHASE + plan.extra_length, Named::length));
+
+    // End all faults, and let the cluster recover.
     world.limits = limits.clone().calm().of_machines();
     world.heal();
     *setting.healed.borrow_mut() = true;
@@ -300,6 +309,8 @@ fn attack(
         let has_short_log = limits.0.contains_key("log_transfer_bytes");
         judge.hear(topology::finish(run.seed, world, has_short_log.then_some(stop)))?;
     }
+
+    // Stop the clients, and check what they have seen.
     *stop.borrow_mut() = true;
     let answered = wait(world, World::clients_done);
     if run.depth == Depth::Everything && is_standard {
@@ -312,6 +323,8 @@ fn attack(
     if changes_topology(run) {
         judge.hear(retained::check(world))?;
     }
+
+    // Check the calm cluster: its replicas must converge, nothing may be left over, and the drills must pass.
     await_convergence(world);
     judge.hear(converged::check(world))?;
     if run.is_inspected() && answered {
@@ -335,7 +348,7 @@ fn await_convergence(world: &mut World) {
     let progress = |world: &World| {
         let chunks: u64 = world.hosts().values().map(|host| host.slow_installs).sum();
         let places =
-            || Vec::from_iter(world.topology().shards.values().map(|own| own.settled.all()));
+            || Vec::from_iter(world.topology().shards.values().map(|shard| shard.settled.all()));
         let places = (!world.snapshot_delay().is_zero()).then(places);
         (world.topology().splits.len(), world.topology().merges.decided.len(), chunks, places)
     };
@@ -423,7 +436,7 @@ fn report(world: &World, history: &History, realms: &Realms) -> Report {
     Report {
         trace: (world.trace().hash(), world.trace().count()),
         committed: history.committed_count(),
-        undecided: realms.iter().filter(|own| own.borrow().is_undecided).count(),
+        undecided: realms.iter().filter(|realm| realm.borrow().is_undecided).count(),
         faults: world.fault_count,
         simulated_s: world.now().0 as f64 / 1e9,
         inputs: world.handled,
@@ -477,7 +490,8 @@ impl Observers {
     ) -> Result<Vec<String>, Violation> {
         let stored = id(&retry(world, &["SELECT count(*) FROM shardforge_probe".to_owned()])?[0]);
         backups::check_indexes(world)?;
-        let (probe, seen) = (self.probe.borrow(), self.seen.borrow());
+        let probe = self.probe.borrow();
+        let seen = self.seen.borrow();
         if stored < probe.completed.len() as u64 {
             return Err(Violation::new(
                 Checker::AcknowledgedWrites,

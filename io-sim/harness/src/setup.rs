@@ -129,7 +129,7 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         run.seed,
         ids,
         SAFETY_PHASE,
-        [Extra::Schema, Extra::Online, Extra::Model].iter().any(|own| extras.contains(own)),
+        [Extra::Schema, Extra::Online, Extra::Model].iter().any(|extra| extras.contains(extra)),
     );
     if extras.contains(&Extra::Parts) {
         plan.add_parts(run.seed, ids, SAFETY_PHASE, extras.contains(&Extra::Splits));

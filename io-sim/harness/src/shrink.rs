@@ -16,7 +16,8 @@ fn reduce<R: Clone, T>(
     remove: impl Fn(&mut R, &T),
     fails: impl Fn(&R) -> bool,
 ) {
-    let (mut size, mut at) = (parts.len(), 0);
+    let mut size = parts.len();
+    let mut at = 0;
     for _ in 0..RUNS_MAX {
         if parts.len() <= at {
             (size, at) = (size.min(2 * parts.len()) / 2, 0);
@@ -24,7 +25,8 @@ fn reduce<R: Clone, T>(
         if size == 0 {
             return;
         }
-        let (mut smaller, group) = (run.clone(), at..parts.len().min(at + size));
+        let mut smaller = run.clone();
+        let group = at..parts.len().min(at + size);
         parts[group.clone()].iter().for_each(|part| remove(&mut smaller, part));
         if fails(&smaller) {
             *run = smaller;
@@ -44,8 +46,9 @@ pub fn shrink(mut run: Run, checker: Checker, is_same: impl Fn(&Violation) -> bo
     let fails = |run: &Run| {
         // A command line cannot name an empty list of workloads.
         run.extras != Extras::These([].into())
-            && scenario::run(run)
-                .is_err_and(|own| own.violation.checker == checker && is_same(&own.violation))
+            && scenario::run(run).is_err_and(|finding| {
+                finding.violation.checker == checker && is_same(&finding.violation)
+            })
     };
     // The workloads decide which faults exist, so they come first.
     let extras = Vec::from_iter(run.extras.of(run.seed));
@@ -69,7 +72,12 @@ mod tests {
     fn only_the_needed_parts_remain() {
         let mut run = Vec::from_iter(0..37);
         let fails = |run: &Vec<u32>| run.contains(&3) && run.contains(&36);
-        reduce(&mut run, Vec::from_iter(0..37), |run, part| run.retain(|own| own != part), fails);
+        reduce(
+            &mut run,
+            Vec::from_iter(0..37),
+            |run, part| run.retain(|kept_part| kept_part != part),
+            fails,
+        );
         assert_eq!(run, [3, 36]);
     }
 }

@@ -109,7 +109,8 @@ fn perform_storage(world: &Rc<World>, process: &Rc<Process>, effect: StorageEffe
         return;
     }
     let delay = Duration::from_micros(world.below(20_000));
-    let (world, process) = (Rc::clone(world), Rc::clone(process));
+    let world = Rc::clone(world);
+    let process = Rc::clone(process);
     spawn_local(async move {
         sleep(delay).await;
         let flushed =

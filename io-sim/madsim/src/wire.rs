@@ -110,7 +110,8 @@ impl Wire {
 
     pub(crate) fn send_frame(&self, world: &World, from: NodeId, to: NodeId, frame: PeerFrame) {
         let bytes = peer::to_wire(frame).encode_to_vec();
-        let (arrivals, hash) = (world.arrivals(from, to), stable_hash(&bytes));
+        let arrivals = world.arrivals(from, to);
+        let hash = stable_hash(&bytes);
         world.note(format_args!("{from} > {to} {} {hash:016x} {}", bytes.len(), arrivals.len()));
         for latency in arrivals {
             let at = world.now() + latency;
@@ -126,14 +127,17 @@ impl Wire {
     ) {
         let mut bytes = BytesMut::new();
         replies.iter().for_each(|reply| encode(reply, &mut bytes));
-        let (session, hash) = (connection.session, stable_hash(&bytes));
+        let session = connection.session;
+        let hash = stable_hash(&bytes);
         world.note(format_args!("{session} < {} {hash:016x}", bytes.len()));
-        let (at, connection) = (connection.in_order(1, world), Rc::clone(connection));
+        let at = connection.in_order(1, world);
+        let connection = Rc::clone(connection);
         self.post(at, Parcel::ToClient { connection, bytes: Some(bytes.to_vec()) });
     }
 
     pub(crate) fn close(&self, world: &World, connection: &Rc<Connection>) {
-        let (at, connection) = (connection.in_order(1, world), Rc::clone(connection));
+        let at = connection.in_order(1, world);
+        let connection = Rc::clone(connection);
         self.post(at, Parcel::ToClient { connection, bytes: None });
     }
 

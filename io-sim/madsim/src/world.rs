@@ -209,7 +209,8 @@ impl World {
     ///
     /// If the first node does not run, or refuses the request.
     pub async fn init(&self) {
-        let (first, token) = (self.ids()[0], Token(1 << 40));
+        let first = self.ids()[0];
+        let token = Token(1 << 40);
         let Some(process) = self.process(first) else { panic!("{first} does not run") };
         let cluster_id = ClusterId(u128::from(self.seed) << 64 | 1);
         let init = Init { timeout: Duration::from_secs(60), cluster_id, superuser: None };

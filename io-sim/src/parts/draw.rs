@@ -69,6 +69,7 @@ impl FaultPlan {
     /// Adds some of [`FaultClass::PARTS`] to a safety phase of `length`. With `resizes`, shards may split and merge at a mark.
     /// Call it after all other faults are drawn.
     pub fn add_parts(&mut self, seed: u64, nodes: &[NodeId], length: Duration, resizes: bool) {
+        // Each class has its own chance, and a maximum number of faults.
         for class in FaultClass::PARTS {
             let rng = Rng::stream(seed, &format!("parts: {class:?}"));
             let mut drawing = Drawing { plan: self, rng, nodes, length };
@@ -88,15 +89,19 @@ impl FaultPlan {
         // Runs with damaged stores have frequent scrubs. One replica then needs several periods for one.
         if self.classes.contains(&FaultClass::DamagedStore) {
             let mut rng = Rng::stream(seed, "slow scrub");
-            let (node, operation) = (Some(one_of(&mut rng, nodes)), Some(StoreOperation::Export));
+            let node = Some(one_of(&mut rng, nodes));
+            let operation = Some(StoreOperation::Export);
             let stall = StoreFault { node, shard: None, operation, harm: StoreHarm::Stall };
             let at = length * rng.below(500) as u32 / 1_000;
             self.events.push((at, Fault::Part(PartFault::Store(stall), Duration::from_secs(6))));
         }
+
+        // Aim some fixed pairs of a mark and a blow.
         let mut rng = Rng::stream(seed, "needed pairs");
         for (mark, blow, seconds) in NEEDED_PAIRS.into_iter().filter(|_| rng.chance(0.3)) {
-            let (target, delay, down) =
-                (FaultTarget::Here, Duration::ZERO, Duration::from_secs(seconds));
+            let target = FaultTarget::Here;
+            let delay = Duration::ZERO;
+            let down = Duration::from_secs(seconds);
             let aimed = AimedFault { mark, skipped: 0, target, blow, delay, down };
             self.events.push((AFTERMATH, Fault::Aimed(aimed)));
         }
@@ -106,7 +111,9 @@ impl FaultPlan {
 
 impl Drawing<'_> {
     fn add(&mut self, class: FaultClass, resizes: bool) {
-        let (node, at) = (one_of(&mut self.rng, self.nodes), self.time_within(self.length));
+        // Draw the node, the time, the shard and the basic faults that the classes refine.
+        let node = one_of(&mut self.rng, self.nodes);
+        let at = self.time_within(self.length);
         let shard = if self.rng.chance(0.35) {
             SYSTEM_SHARD
         } else {
@@ -145,6 +152,7 @@ impl Drawing<'_> {
                 let lasts = if self.rng.chance(0.5) { Duration::ZERO } else { self.duration(0.0) };
                 let fault = PartFault::Store(StoreFault { harm, ..store });
                 self.plan.events.push((at / 2, Fault::Part(fault, lasts)));
+                // These operations happen only during the transfer of a snapshot, so cause one.
                 if let Some(
                     StoreOperation::Export | StoreOperation::Stage | StoreOperation::Install,
                 ) = operation
@@ -265,7 +273,8 @@ impl Drawing<'_> {
 
     /// Aims at some marks. A mark that few runs reach is chosen more often and earlier, so all get a similar number of faults.
     fn add_marks(&mut self, resizes: bool) {
-        let (blows, density) = (self.blows(resizes), one_of(&mut self.rng, &[0.5, 1.0, 2.0]));
+        let blows = self.blows(resizes);
+        let density = one_of(&mut self.rng, &[0.5, 1.0, 2.0]);
         for mark in Mark::ALL {
             let (chance, latest, skipped_max) = match mark.frequency() {
                 MarkFrequency::Usual => (0.05, self.length, 4),
@@ -275,8 +284,11 @@ impl Drawing<'_> {
             if !self.rng.chance(chance * density) {
                 continue;
             }
-            let (at, down, rng) = (self.time_within(latest), self.duration(0.05), &mut self.rng);
-            let (drawn, blow) = (AimedFault::draw(rng, &[*mark]), one_of(rng, &blows));
+            let at = self.time_within(latest);
+            let down = self.duration(0.05);
+            let rng = &mut self.rng;
+            let drawn = AimedFault::draw(rng, &[*mark]);
+            let blow = one_of(rng, &blows);
             // The other shards work meanwhile, so a long stop takes little from the run.
             let is_long = matches!(blow, Blow::StopShard | Blow::MuteShard) && rng.chance(0.3);
             let down = if is_long { Duration::from_secs(one_of(rng, &LONG_S)) } else { down };

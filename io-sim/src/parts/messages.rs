@@ -141,12 +141,12 @@ impl Traffic {
             // The others count as replies too, so that each fault of their kind affects them.
             _ => return Subject { kind, shard: None, is_reply: true, is_raft: false },
         };
-        let own = Subject { kind, shard, is_reply: false, is_raft: group.is_some() };
+        let subject = Subject { kind, shard, is_reply: false, is_raft: group.is_some() };
         if kind.is_some() {
-            self.asked.insert((from, group, number), own);
-            return own;
+            self.asked.insert((from, group, number), subject);
+            return subject;
         }
-        Subject { is_reply: true, ..self.asked.remove(&(to, group, number)).unwrap_or(own) }
+        Subject { is_reply: true, ..self.asked.remove(&(to, group, number)).unwrap_or(subject) }
     }
 }
 
@@ -159,7 +159,8 @@ impl World {
         frame: &mut PeerFrame,
     ) -> Option<Duration> {
         if self.parts.active.iter().any(|active| matches!(active.fault, PartFault::Messages(_))) {
-            let (messages, mut kept) = (std::mem::take(&mut frame.messages), Vec::new());
+            let messages = std::mem::take(&mut frame.messages);
+            let mut kept = Vec::new();
             let is_alone = messages.len() == 1;
             for message in messages {
                 let (is_sent, delay) = self.fate(from, to, frame.to, &message);

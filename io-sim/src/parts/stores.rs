@@ -139,6 +139,7 @@ impl World {
         id: NodeId,
         effect: &StorageEffect,
     ) -> ControlFlow<StorageEvent, Option<usize>> {
+        // After a failed write, all operations of the store fail until the node has received that error.
         if let StorageEffect::OpenSnapshot(token, store) = *effect
             && let Some(error) = self.parts.stores.unreported.get(&(id, store))
         {
@@ -150,6 +151,8 @@ impl World {
         if let Some(error) = self.parts.stores.unreported.get(&(id, store)) {
             return ControlFlow::Break(operation.failed(token, store, error.clone()));
         }
+
+        // The first operation that a fault hits binds the fault to this node and this store.
         let Some((at, fault)) = self.store_fault(id, store, operation) else {
             return ControlFlow::Continue(None);
         };
@@ -168,6 +171,8 @@ impl World {
             }
         };
         self.parts.stores.victim = Some(id);
+
+        // A fault without a duration hits only once.
         if self.parts.active[at].lasts.is_zero() {
             self.parts.active.remove(at);
         }
@@ -195,7 +200,7 @@ impl World {
             let PartFault::Store(fault) = active.fault else { return None };
             let is_hit = fault.node.is_none_or(|node| node == id)
                 && fault.shard.is_none_or(|shard| shard == store)
-                && fault.operation.is_none_or(|own| own == operation)
+                && fault.operation.is_none_or(|faulty_operation| faulty_operation == operation)
                 && match fault.harm {
                     StoreHarm::Stall => true,
                     StoreHarm::StallOne => active.until.is_none(),

@@ -83,7 +83,8 @@ impl Exchange {
 
     /// Returns the pairs `column = constant` after the first WHERE, without the columns' tables.
     fn keys(&self) -> BTreeSet<(String, String)> {
-        let words: Vec<String> = self.words().into_iter().skip_while(|it| it != "where").collect();
+        let words: Vec<String> =
+            self.words().into_iter().skip_while(|word| word != "where").collect();
         let pairs = words.windows(3).filter(|words| words[1] == "=").map(|words| {
             let column = words[0].rsplit(['.', '(']).next().unwrap_or_default();
             (column.to_owned(), words[2].trim_end_matches(')').to_owned())
@@ -150,7 +151,8 @@ fn lost_update(one: &Pass, other: &Pass, check: &Exchange, is_strict: bool) -> O
             && read.rows() == write.rows()
             && write.keys().iter().all(may_be_checked)
     })?;
-    let (a, b) = (one.client, other.client);
+    let a = one.client;
+    let b = other.client;
     let cause = format!(
         "a lost update. Client {a} read {} (line {}). Client {b} changed the same rows, and client {a} then overwrote that change (line {}).",
         read.result(),
@@ -203,18 +205,23 @@ impl Journal {
 
     /// Returns the lines that explain why the last statement of a client, a check, has failed.
     pub(super) fn explain(&self, client: usize) -> String {
-        let Some((own, check)) =
-            self.open.get(&client).and_then(|own| Some((own, own.exchanges.last()?)))
+        let Some((failed_pass, check)) =
+            self.open.get(&client).and_then(|pass| Some((pass, pass.exchanges.last()?)))
         else {
             return String::new();
         };
+
+        // Find when this check was last true. Only the runs of scripts that ended after that are suspected.
         let all = || self.open.values().chain(self.ended.iter().rev());
         let passed = all().flat_map(|pass| &pass.exchanges).filter(|other| {
             other.sql == check.sql && other.fate() == TxnOutcome::Done && other.sent < check.sent
         });
         let held = passed.map(|other| other.sent).max().unwrap_or(Mono::ZERO);
-        let is_recent = |pass: &&Pass| pass.exchanges.last().is_some_and(|it| held < it.ended());
+        let is_recent =
+            |pass: &&Pass| pass.exchanges.last().is_some_and(|exchange| held < exchange.ended());
         let recent: Vec<&Pass> = all().filter(is_recent).take(200).collect();
+
+        // Search for a lost update, an interrupted script and a write skew, in this order.
         let pairs = || {
             let pairs = recent.iter().flat_map(|one| all().take(200).map(move |two| (*one, two)));
             pairs.filter(|(one, other)| one.client != other.client)
@@ -232,13 +239,21 @@ impl Journal {
                 "put the statements that belong together into one transaction at SERIALIZABLE.";
             ((cause, remedy), recent.iter().copied().take(SHOWN_MAX).collect())
         });
+
+        // List the statements of the suspected runs in the order of their ends, and then the check.
         let mut rows: Vec<(&Pass, &Exchange)> = Vec::new();
         for pass in passes {
-            rows.extend(pass.exchanges.iter().filter(|it| !it.is_check).map(|it| (pass, it)));
+            rows.extend(
+                pass.exchanges
+                    .iter()
+                    .filter(|exchange| !exchange.is_check)
+                    .map(|exchange| (pass, exchange)),
+            );
         }
         rows.sort_by_key(|(_, exchange)| exchange.ended());
-        rows.push((own, check));
-        let lines: Vec<String> = rows.into_iter().map(|(pass, it)| row(pass, it)).collect();
+        rows.push((failed_pass, check));
+        let lines: Vec<String> =
+            rows.into_iter().map(|(pass, exchange)| row(pass, exchange)).collect();
         let doubt = match held {
             Mono::ZERO => {
                 "This check has not been true before, so first make sure that the first rows pass it.\n"

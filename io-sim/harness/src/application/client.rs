@@ -51,7 +51,8 @@ impl User {
         setting: &Setting,
         seen: &Rc<RefCell<Experience>>,
     ) -> Self {
-        let (seed, client) = (setting.seed.cast_signed(), number as i64);
+        let seed = setting.seed.cast_signed();
+        let client = number as i64;
         let given =
             [("client_id", client), ("scale", 1), ("default_seed", seed), ("random_seed", seed)];
         let mut values: Variables =
@@ -125,7 +126,8 @@ impl User {
 
     /// Records a step that waits for its answer.
     fn record(&self, line: usize, sql: String, is_check: bool) {
-        let (sent, in_block) = (self.sent, self.was_in_block);
+        let sent = self.sent;
+        let in_block = self.was_in_block;
         if let Some(pass) = self.seen.borrow_mut().journal.open.get_mut(&self.number) {
             pass.exchanges.push(Exchange { line, sql, is_check, in_block, sent, answer: None });
         }
@@ -228,6 +230,7 @@ impl User {
     }
 
     fn done(&mut self, now: Mono, rows: &Rows, tag: &str) -> Next {
+        // Record a short form of the result for the journal.
         let rows = rows.get(self.columns.1..).unwrap_or_default();
         let cells = rows.last().into_iter().flatten().map(|cell| cell.as_deref().unwrap_or("NULL"));
         let named: Vec<(&String, &str)> = self.columns.0.iter().zip(cells).collect();
@@ -245,8 +248,10 @@ impl User {
             text,
             if tag == "ROLLBACK" { TxnOutcome::Failed } else { TxnOutcome::Done },
         );
+
+        // A check must return only true rows. A capture stores the last row in variables.
         let is_true =
-            |row: &Vec<Option<String>>| matches!(row.first(), Some(Some(it)) if it == "t");
+            |row: &Vec<Option<String>>| matches!(row.first(), Some(Some(cell)) if cell == "t");
         match &self.scripts[self.script].steps[self.next - 1].1 {
             Step::Check(_) if rows.is_empty() || !rows.iter().all(is_true) => {
                 let story = self.seen.borrow().journal.explain(self.number);

@@ -85,7 +85,8 @@ pub(super) fn undefined(name: &str) -> String {
 }
 
 fn tokens(text: &str) -> Result<Vec<String>, String> {
-    let (mut tokens, mut rest) = (Vec::new(), text.trim());
+    let mut tokens = Vec::new();
+    let mut rest = text.trim();
     while let Some(first) = rest.chars().next().filter(|_| !rest.starts_with("--")) {
         let is_number = first.is_ascii_digit() || first == '.';
         let continues = |&(at, c): &(usize, char)| {

@@ -105,9 +105,11 @@ pub(super) fn check(name: &str, count: usize) -> Result<bool, String> {
 
 /// Applies an operator, or a function that has passed [`check`].
 pub(super) fn call(name: &str, values: &[Value], rng: &mut Rng) -> Result<Value, String> {
-    let (int, double) = (|at: usize| values[at].int(), |at: usize| values[at].double());
+    let int = |at: usize| values[at].int();
+    let double = |at: usize| values[at].double();
     let are_ints = values.iter().all(|value| matches!(value, Value::Int(_)));
     Ok(match name {
+        // `is` is the only operator here whose result is not null for a null operand.
         "is" => Value::Bool(values[0] == values[1]),
         _ if values.contains(&Value::Null) => Value::Null,
         "not" => Value::Bool(!values[0].is_true()),
@@ -122,7 +124,8 @@ pub(super) fn call(name: &str, values: &[Value], rng: &mut Rng) -> Result<Value,
         "sqrt" => Value::Double(double(0)?.sqrt()),
         "pow" | "power" => Value::Double(double(0)?.powf(double(1)?)),
         "least" | "greatest" => {
-            let (mut best, better) = (values[0], if name == "least" { "<" } else { ">" });
+            let mut best = values[0];
+            let better = if name == "least" { "<" } else { ">" };
             for value in values {
                 if call(better, &[*value, best], rng)?.is_true() {
                     best = *value;
@@ -148,6 +151,7 @@ pub(super) fn call(name: &str, values: &[Value], rng: &mut Rng) -> Result<Value,
         "-" if !are_ints => Value::Double(double(0)? - double(1)?),
         "*" if !are_ints => Value::Double(double(0)? * double(1)?),
         "/" if !are_ints => Value::Double(double(0)? / double(1)?),
+        // The remaining operators work on integers.
         _ => Value::Int(arithmetic(name, int(0)?, int(1)?)?),
     })
 }
@@ -183,7 +187,9 @@ fn permute(value: i64, size: i64, seed: u64) -> Result<i64, String> {
     if size < 1 {
         return Err(format!("the size of permute() must be positive, but is {size}"));
     }
-    let (mut at, size, mut keys) = (value.rem_euclid(size) as u64, size as u64, Rng::new(seed));
+    let mut at = value.rem_euclid(size) as u64;
+    let size = size as u64;
+    let mut keys = Rng::new(seed);
     for _ in 0..24 {
         let partner = (keys.below(size) + size - at) % size;
         if murmur2(at.max(partner), keys.next_u64()) & 1 == 1 {
@@ -194,15 +200,21 @@ fn permute(value: i64, size: i64, seed: u64) -> Result<i64, String> {
 }
 
 fn random(name: &str, values: &[Value], rng: &mut Rng) -> Result<i64, String> {
-    let (low, high) = (values[0].int()?, values[1].int()?);
+    let low = values[0].int()?;
+    let high = values[1].int()?;
     if high < low {
         return Err(format!("the range of {name}() from {low} to {high} is empty"));
     }
     let last = high.abs_diff(low);
+
+    // Without a third argument the distribution is uniform.
     let Some(shape) = values.get(2) else {
         return Ok(low.wrapping_add_unsigned(rng.between(0, last)));
     };
-    let (shape, count) = (shape.double()?, last as f64 + 1.0);
+
+    // The third argument is the parameter of an exponential, a Gaussian or a Zipfian distribution.
+    let shape = shape.double()?;
+    let count = last as f64 + 1.0;
     let (is_valid, demand) = match name {
         "random_exponential" => (0.0 < shape, "positive"),
         "random_gaussian" => (2.0 <= shape, "at least 2"),
@@ -211,8 +223,11 @@ fn random(name: &str, values: &[Value], rng: &mut Rng) -> Result<i64, String> {
     if !is_valid {
         return Err(format!("the parameter of {name}() must be {demand}, but is {shape}"));
     }
+
+    // Draw offsets from the distribution until one is within the range.
     let draw = |_| {
-        let (u, v) = (1.0 - rng.unit(), rng.unit());
+        let u = 1.0 - rng.unit();
+        let v = rng.unit();
         let offset = match name {
             "random_exponential" => -(v * (-shape).exp_m1()).ln_1p() / shape * count,
             "random_gaussian" => {
@@ -220,7 +235,8 @@ fn random(name: &str, values: &[Value], rng: &mut Rng) -> Result<i64, String> {
             }
             _ => {
                 let rank = u.powf(-1.0 / (shape - 1.0)).floor();
-                let (t, b) = ((1.0 + 1.0 / rank).powf(shape - 1.0), (shape - 1.0).exp2());
+                let t = (1.0 + 1.0 / rank).powf(shape - 1.0);
+                let b = (shape - 1.0).exp2();
                 (v * rank * (t - 1.0) / (b - 1.0) <= t / b).then_some(rank - 1.0)?
             }
         };

@@ -70,7 +70,8 @@ impl Application {
 
     fn repeat(&self, world: &mut World, script: &Script, seed: u64) -> Result<(), String> {
         let alone = Self { scripts: vec![script.clone()], ..self.clone() };
-        let (setting, seen) = (Setting::new(seed), Rc::<RefCell<Experience>>::default());
+        let setting = Setting::new(seed);
+        let seen = Rc::<RefCell<Experience>>::default();
         world.add_client(Box::new(User::new(&alone, 0, &setting, &seen)));
         world.run_for(SCRIPT_TIME);
         *setting.stop.borrow_mut() = true;

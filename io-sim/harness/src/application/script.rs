@@ -100,7 +100,9 @@ fn token_length(rest: &str) -> usize {
 
 /// Divides a text at semicolons and commands. Comments between the pieces are dropped.
 pub(super) fn pieces(text: &str) -> Vec<Piece<'_>> {
-    let (mut pieces, mut rest, mut line) = (Vec::new(), text, 1);
+    let mut pieces = Vec::new();
+    let mut rest = text;
+    let mut line = 1;
     let is_command = |rest: &str| rest.starts_with('\\') && !rest.starts_with("\\;");
     while !rest.is_empty() {
         let mut end = token_length(rest);
@@ -213,6 +215,7 @@ impl Script {
                 Step::Sleep(Expression::parse(count)?, unit_us)
             }
             "gset" | "aset" => {
+                // These commands add no step. They make the preceding query store its result in variables.
                 let prefix = rest.split("--").next().unwrap_or_default().trim().to_owned();
                 let Some((_, Step::Query(_, capture @ None))) = self.steps.last_mut() else {
                     return Err(format!("\\{name} must follow a query"));

@@ -19,8 +19,10 @@ pub struct ClosedChecker {
 impl ClosedChecker {
     /// Checks a replica of `node` that is in `term`.
     pub fn check(&mut self, judge: &Judge, node: &Node, replica: &Replica, term: u64) {
-        let (id, shard) = (node.id(), replica.shard());
-        let (readable, intent) = (replica.readable(), replica.machine().oldest_prepared());
+        let id = node.id();
+        let shard = replica.shard();
+        let readable = replica.readable();
+        let intent = replica.machine().oldest_prepared();
         let is_decided = intent.is_none_or(|at| *readable.end() < at);
         judge.expect(is_decided, Checker::ClosedTimestamps, || {
             format!("{id} reads {shard} at {readable:?}, and has an intent at {intent:?}")
@@ -42,7 +44,8 @@ impl ClosedChecker {
 
     fn closed_in_parents(&self, node: &Node, shard: ShardId) -> Timestamp {
         let history = node.topology().history();
-        let births = history.iter().filter(|it| it.children().iter().any(|(id, _)| *id == shard));
+        let births =
+            history.iter().filter(|change| change.children().iter().any(|(id, _)| *id == shard));
         let parents = births.flat_map(|birth| birth.parents());
         parents.filter_map(|(id, _)| Some(self.shards.get(&id)?.1)).max().unwrap_or_default()
     }

@@ -34,6 +34,8 @@ pub fn check(world: &World) -> Result<(), Violation> {
 pub(crate) fn check_replicas(hosts: Vec<&Host>) -> Result<(), Violation> {
     let mut seen: BTreeMap<ShardId, Vec<(NodeId, u64, u64)>> = BTreeMap::new();
     let slow = |what: String| Err(Violation::new(Checker::Convergence, what));
+
+    // Collect the applied index and the checksum of each replica. All nodes must be up and undamaged.
     for host in hosts {
         let Some(node) = &host.node else {
             return slow(format!("{} is down", host.id));
@@ -62,6 +64,8 @@ pub(crate) fn check_replicas(hosts: Vec<&Host>) -> Result<(), Violation> {
             seen.entry(shard).or_default().push((host.id, applied, checksum));
         }
     }
+
+    // The replicas of each shard must agree.
     seen.iter().try_for_each(|(shard, replicas)| {
         equal(replicas)
             .map_err(|(checker, what)| Violation::new(checker, format!("{shard}: {what}")))

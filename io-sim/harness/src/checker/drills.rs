@@ -92,8 +92,9 @@ struct Drill<'a> {
 ///
 /// [`Checker::Convergence`] if a node does not recover, or the violation of a drill's own promise.
 pub fn check(run: &Run, world: &mut World) -> Result<(), Violation> {
-    let (mut rng, extras) = (Rng::stream(run.seed, "drills"), run.extras.of(run.seed));
-    if world.members().len() < 3 || RESTLESS.iter().any(|own| extras.contains(own)) {
+    let mut rng = Rng::stream(run.seed, "drills");
+    let extras = run.extras.of(run.seed);
+    if world.members().len() < 3 || RESTLESS.iter().any(|extra| extras.contains(extra)) {
         return Ok(());
     }
     for (drill, share) in DRILLS {
@@ -133,9 +134,10 @@ fn perform(drill: Steps, world: &mut World, rng: &mut Rng, limits: DrawnLimits) 
 
 /// Returns a data shard, its leader and one of its followers.
 fn draw_roles(world: &World, rng: &mut Rng) -> Option<(ShardId, NodeId, NodeId)> {
-    let shards = Vec::from_iter(world.topology().data_shards().map(|own| own.0));
+    let shards = Vec::from_iter(world.topology().data_shards().map(|data_shard| data_shard.0));
     let shard = *rng.pick(&shards)?;
-    let (leader, mut others) = (world.leader_of(shard)?, world.ids());
+    let leader = world.leader_of(shard)?;
+    let mut others = world.ids();
     others.retain(|id| *id != leader && replicas(world, *id).contains_key(&shard));
     Some((shard, leader, *rng.pick(&others)?))
 }
@@ -184,7 +186,8 @@ fn end_prepared(world: &mut World, node: NodeId, verb: &str) -> Verdict {
 
 /// Holds back the replies of one store. Without a shard, it is the first store that has such an operation.
 fn stall(world: &mut World, node: NodeId, shard: Option<ShardId>, operation: StoreOperation) {
-    let (node, operation) = (Some(node), Some(operation));
+    let node = Some(node);
+    let operation = Some(operation);
     let fault = StoreFault { node, shard, operation, harm: StoreHarm::Stall };
     inject(world, Fault::Part(PartFault::Store(fault), UNTIL_HEALED));
 }
@@ -195,14 +198,14 @@ fn harm(world: &mut World, messages: MessageFault) {
 
 /// Runs until a node serves, may vote, has intact stores, and has applied all that any node has applied by now.
 fn recover(world: &mut World, id: NodeId, after: &str) -> Verdict {
-    let goals = Vec::from_iter(world.ids().into_iter().flat_map(|own| replicas(world, own)));
+    let goals = Vec::from_iter(world.ids().into_iter().flat_map(|node| replicas(world, node)));
     let has_recovered = |world: &World| {
         let host = &world.hosts()[&id];
         let Some(node) = host.node.as_ref().filter(|_| host.serving) else { return false };
-        node.raft_status().iter().all(|(shard, own)| {
+        node.raft_status().iter().all(|(shard, status)| {
             let is_behind =
-                goals.iter().any(|(of, goal)| of == shard && own.applied < goal.applied);
-            own.trusted && !is_behind && !node.is_damaged(*shard)
+                goals.iter().any(|(of, goal)| of == shard && status.applied < goal.applied);
+            status.trusted && !is_behind && !node.is_damaged(*shard)
         })
     };
     if wait(world, has_recovered) || wait(world, has_recovered) {
@@ -223,11 +226,14 @@ fn quiet_commits(Drill { world, rng, mut limits, leader, follower, .. }: Drill<'
     let mut late = 0;
     for key in (1..=8).cycle().take(COMMITS) {
         ask(world, leader, &format!("UPDATE drill SET n = n + 1 WHERE k = {key}"));
-        let (goals, received) = (replicas(world, leader), replicas(world, follower));
+        let goals = replicas(world, leader);
+        let received = replicas(world, follower);
         world.run_for(Duration::from_millis(rng.between(250, 350)));
-        late += usize::from(replicas(world, follower).iter().any(|(shard, own)| {
+        late += usize::from(replicas(world, follower).iter().any(|(shard, status)| {
             goals.get(shard).zip(received.get(shard)).is_some_and(|(goal, old)| {
-                own.term == goal.term && goal.applied <= old.persisted && own.applied < goal.applied
+                status.term == goal.term
+                    && goal.applied <= old.persisted
+                    && status.applied < goal.applied
             })
         }));
     }
@@ -247,9 +253,11 @@ fn unknown_setval(Drill { world, leader, follower, .. }: Drill<'_>) -> Verdict {
     for kind in [PeerMessageKind::Commit, PeerMessageKind::Resolve] {
         harm(world, MessageFault { kind: Some(kind), ..replies });
     }
-    let (session, mut drawn) = (Dialogue::open(world, setter), BTreeSet::new());
+    let session = Dialogue::open(world, setter);
+    let mut drawn = BTreeSet::new();
     session.send("SELECT setval('drill_numbers', 1000000000)");
-    let (until, mut is_over) = (world.now() + UNTIL_HEALED, false);
+    let until = world.now() + UNTIL_HEALED;
+    let mut is_over = false;
     while !is_over {
         world.run_for(SECOND / 4);
         is_over = session.take().is_some() || until < world.now();
@@ -269,6 +277,8 @@ fn unknown_setval(Drill { world, leader, follower, .. }: Drill<'_>) -> Verdict {
 fn contradicting_log(Drill { world, shard, leader, .. }: Drill<'_>) -> Verdict {
     const SYNC: Duration = Duration::from_millis(20);
     let term = replicas(world, leader)[&shard].term;
+
+    // The leader appends entries that reach no follower, and is then killed.
     let sent = MessageFault::on(AffectedLinks::From(leader), MessageHarm::Lose);
     harm(world, MessageFault { kind: Some(PeerMessageKind::Entries), shard: Some(shard), ..sent });
     let mut sessions = Vec::new();
@@ -281,12 +291,16 @@ fn contradicting_log(Drill { world, shard, leader, .. }: Drill<'_>) -> Verdict {
     inject(world, Fault::Kill(leader, UNTIL_HEALED));
     drop(sessions);
     world.run_for(3 * SECOND);
+
+    // It returns with a slow disk, so that its log becomes durable later than it applies the new entries.
     world.heal();
     inject(world, Fault::SlowDisk(leader, SYNC));
+
+    // When it has applied an entry whose index still has the old term on disk, flush the store and crash it.
     let until = world.now() + 3 * SECOND;
     while world.now() < until {
         world.run_for(SYNC / 4);
-        let applied = replicas(world, leader).get(&shard).and_then(|own| own.applied);
+        let applied = replicas(world, leader).get(&shard).and_then(|status| status.applied);
         let Some((at, host)) = applied.zip(world.host_mut(leader)) else { continue };
         let log = host.disk.shadow();
         if log.holds(shard, at.index, term) && !log.holds(shard, at.index, at.term) {
@@ -304,7 +318,7 @@ fn contradicting_log(Drill { world, shard, leader, .. }: Drill<'_>) -> Verdict {
 fn long_detached_log(Drill { world, leader, follower, .. }: Drill<'_>) -> Verdict {
     const LARGE_ROW: &str = "INSERT INTO drill (k, v) SELECT 0, string_agg(md5(g::text), '') FROM generate_series(1, 2000) g";
     // The machines have their drawn settings, and the next start must not apply them again.
-    world.limits.iter_mut().for_each(|own| own.settings.clear());
+    world.limits.iter_mut().for_each(|limits| limits.settings.clear());
     if let Some(host) = world.host_mut(follower) {
         host.config.log_transfer_bytes = 20_000;
     }
@@ -316,10 +330,10 @@ fn long_detached_log(Drill { world, leader, follower, .. }: Drill<'_>) -> Verdic
         let Some(Outcome::Done { .. }) = ask(world, leader, query) else { return Ok(()) };
     }
     recover(world, follower, "a large row")?;
-    let grown = replicas(world, follower).into_iter().find(|(shard, own)| {
-        before.get(shard).is_some_and(|old| old.log_bytes + 50_000 < own.log_bytes)
+    let grown = replicas(world, follower).into_iter().find(|(shard, status)| {
+        before.get(shard).is_some_and(|old| old.log_bytes + 50_000 < status.log_bytes)
     });
-    let Some((shard, _)) = grown.filter(|own| own.0 != SYSTEM_SHARD) else { return Ok(()) };
+    let Some((shard, _)) = grown.filter(|replica| replica.0 != SYSTEM_SHARD) else { return Ok(()) };
     let life = world.hosts()[&follower].life;
     inject(world, Fault::Degrade(follower, Degradation::Store(shard, Damage::Compaction)));
     ask(world, leader, "INSERT INTO drill (k) VALUES (0)");

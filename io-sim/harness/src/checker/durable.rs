@@ -215,7 +215,8 @@ mod tests {
     }
 
     fn matches(entries: &[Durable]) -> bool {
-        let (mut checker, judge) = (DurableChecker::default(), Judge::default());
+        let mut checker = DurableChecker::default();
+        let judge = Judge::default();
         let all = || entries.iter().for_each(|e| checker.matching(&judge, NodeId::machine(1), e));
         match catch_unwind(AssertUnwindSafe(all)) {
             Ok(()) => true,

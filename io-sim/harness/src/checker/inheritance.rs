@@ -29,16 +29,18 @@ pub fn check(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
     if first != child.applied().membership.position.map(|at| at.index) {
         return; // it has applied entries of its own
     }
-    for (parent, own) in parents(host, shard) {
+    for (parent, parent_hashes) in parents(host, shard) {
         let Ok(whole) = host.stores.store(parent) else { continue };
         let purged = host.disk.shadow().purged().find(|(id, _)| *id == shard).map(|(_, at)| at);
         let problem = match purged < first {
             true => Some("a log that seems to contain its whole history".to_owned()),
-            false => missing(whole, store, [own, hashes]),
+            false => missing(whole, store, [parent_hashes, hashes]),
         };
         let problem = problem.or_else(|| {
-            let (own, least) = (child.threshold(), machine(parent, whole)?.threshold());
-            (own < least).then(|| format!("its threshold {own} is below {least}"))
+            let child_threshold = child.threshold();
+            let least = machine(parent, whole)?.threshold();
+            (child_threshold < least)
+                .then(|| format!("its threshold {child_threshold} is below {least}"))
         });
         let problem = problem.or_else(|| {
             let (checker, what) = check_trimmed(shard, store).err()?;
@@ -65,7 +67,8 @@ fn parents(host: &Host, child: ShardId) -> Vec<(ShardId, HashRange)> {
         if let Some(retired) = machine.retirement() {
             return retired.split.ids().contains(&child).then(|| (shard, retired.split.hashes()));
         }
-        let merge = machine.frozen().map(|freeze| freeze.merge).filter(|it| it.child == child)?;
+        let merge =
+            machine.frozen().map(|freeze| freeze.merge).filter(|merge| merge.child == child)?;
         merge.parents.into_iter().find(|(id, _)| *id == shard)
     };
     host.stores.ids().filter_map(stopped).collect()

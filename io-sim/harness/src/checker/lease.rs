@@ -32,6 +32,8 @@ impl LeaseChecker {
         if status.role != Role::Leader || !self.is_news(shard, status.term) {
             return;
         }
+
+        // No other replica of this shard may still read without a quorum.
         let truth = hosts[&id].truth;
         let alone = |host: &Host| {
             let now = host.clock.now(truth);
@@ -42,6 +44,8 @@ impl LeaseChecker {
         judge.expect(reader.is_none(), Checker::Lease, || {
             format!("{id} leads {shard} in term {}, {reader:?} still reads alone", status.term)
         });
+
+        // Neither may a replica of an ancestor whose hashes overlap those of this shard.
         let Some(hashes) = hosts[&id].node.as_ref().and_then(|node| node.hashes(shard)) else {
             return;
         };
@@ -49,7 +53,7 @@ impl LeaseChecker {
             // A child has a higher id than its ancestors.
             let serves = |other: &ShardId| {
                 *other < shard
-                    && node.hashes(*other).is_some_and(|own| own.overlaps(hashes))
+                    && node.hashes(*other).is_some_and(|other_hashes| other_hashes.overlaps(hashes))
                     && node.is_serving(*other)
                     && node.reads_alone(*other, host.clock.now(truth).mono)
             };

@@ -60,7 +60,9 @@ fn examine(mut disk: Disk, rng: &mut Rng) -> Result<(), String> {
     copy.free_oldest_segment()?;
     copy.write_and_damage(rng);
     let found = recovered(&copy.disk);
-    copy.groups.iter().try_for_each(|(id, own)| check_loss(*id, own, found.groups.get(id)))?;
+    copy.groups
+        .iter()
+        .try_for_each(|(id, written_group)| check_loss(*id, written_group, found.groups.get(id)))?;
     let mut copy = LogCopy::resume(copy.disk, found);
     copy.continue_and_restart()?;
     copy.trust_and_damage(rng)
@@ -109,8 +111,9 @@ impl LogCopy {
 
     fn append_entry(&mut self, id: ShardId, term: u64) -> Vec<LogWrite> {
         let group = self.groups.entry(id).or_default();
-        let last = group.entries.last().map(|own| own.position).or(group.purged);
-        let position = LogPosition { term, index: last.map_or(0, |own| own.index + 1) };
+        let last = group.entries.last().map(|entry| entry.position).or(group.purged);
+        let position =
+            LogPosition { term, index: last.map_or(0, |last_position| last_position.index + 1) };
         let entry = LogEntry { position, kind: EntryKind::COMMAND, payload: "payload".into() };
         group.entries.push(entry.clone());
         self.append(id, LogRecord::Entry(entry))
@@ -119,10 +122,11 @@ impl LogCopy {
     /// Writes the entries of the oldest segment again.
     fn free_oldest_segment(&mut self) -> Result<(), String> {
         let before = self.writer.stragglers(1);
-        let records = Vec::from_iter(before.iter().flat_map(|own| {
-            let all = self.groups[&own.group].entries.iter();
-            let held = all.filter(|it| (own.first..=own.last).contains(&it.position.index));
-            held.map(|it| (own.group, LogRecord::Entry(it.clone())))
+        let records = Vec::from_iter(before.iter().flat_map(|straggler| {
+            let all = self.groups[&straggler.group].entries.iter();
+            let held = all
+                .filter(|entry| (straggler.first..=straggler.last).contains(&entry.position.index));
+            held.map(|entry| (straggler.group, LogRecord::Entry(entry.clone())))
         }));
         if records.is_empty() {
             return Ok(());
@@ -138,7 +142,8 @@ impl LogCopy {
     fn write_and_damage(&mut self, rng: &mut Rng) {
         let old = one_of(rng, &Vec::from_iter(self.groups.keys().copied()));
         self.append_entry(old, TERM);
-        let (id, mut batches) = (one_of(rng, &[old, NEW_GROUP]), Vec::new());
+        let id = one_of(rng, &[old, NEW_GROUP]);
+        let mut batches = Vec::new();
         if rng.chance(0.5) {
             let vote = Bytes::from_static(b"payload");
             self.groups.entry(id).or_default().vote = Some(vote.clone());
@@ -147,7 +152,7 @@ impl LogCopy {
         batches.extend((0..=rng.below(3)).map(|_| self.append_entry(id, TERM)));
         for mut write in batches.swap_remove(rng.below(batches.len() as u64) as usize) {
             let mut bytes = write.bytes.to_vec();
-            let at = bytes.windows(7).rposition(|own| own == b"payload");
+            let at = bytes.windows(7).rposition(|window| window == b"payload");
             if let Some(at) =
                 at.filter(|_| matches!(write.file, LogFile::Segment(_)) || rng.chance(0.7))
             {
@@ -163,7 +168,7 @@ impl LogCopy {
     fn trust_and_damage(mut self, rng: &mut Rng) -> Result<(), String> {
         let id = one_of(rng, &Vec::from_iter(self.groups.keys().copied()));
         let mut write = self.append_entry(id, TERM + 1).pop().ok_or("does not write an entry")?;
-        let last = self.groups[&id].entries.last().map(|own| own.position);
+        let last = self.groups[&id].entries.last().map(|entry| entry.position);
         self.append(id, LogRecord::Trusted { last });
         let mut bytes = write.bytes.to_vec();
         bytes[0] ^= 1 << rng.below(8);
@@ -185,13 +190,16 @@ impl LogCopy {
             return Err("is sealed, and needs another seal".to_owned());
         }
         let found = recovered(&self.disk).groups;
-        let differs = |(id, own): &(&ShardId, &RecoveredGroup)| found.get(id) != Some(own);
-        self.groups.iter().find(differs).map_or(Ok(()), |(id, own)| {
-            let shown =
-                |it: &RecoveredGroup| (it.trust, it.entries.last().map(|last| last.position));
+        let differs = |(id, written_group): &(&ShardId, &RecoveredGroup)| {
+            found.get(id) != Some(written_group)
+        };
+        self.groups.iter().find(differs).map_or(Ok(()), |(id, written_group)| {
+            let shown = |group: &RecoveredGroup| {
+                (group.trust, group.entries.last().map(|last| last.position))
+            };
             Err(format!(
                 "changes {id} in a second restart from {:?} to {:?}",
-                shown(own),
+                shown(written_group),
                 found.get(id).map(shown)
             ))
         })

@@ -19,6 +19,7 @@ pub fn check(history: &CallHistory, committed: &BTreeSet<u64>) -> Result<(), Vio
     for received in &history.received {
         let mut place = BTreeMap::new();
         let mut newest = (Mono::ZERO, 0);
+        // Each notification is committed and arrives once, and never after one whose call began after its call ended.
         for (at, id) in received.iter().enumerate() {
             if !committed.contains(id) {
                 return wrong(format!("{id} was received, but its transaction did not commit"));
@@ -32,11 +33,14 @@ pub fn check(history: &CallHistory, committed: &BTreeSet<u64>) -> Result<(), Vio
             }
             newest = newest.max((call.span.began, *id));
         }
+        // Any two listeners receive their common notifications in the same order.
         for (other, earlier) in places.iter().enumerate() {
             let common = received.iter().filter_map(|id| Some((*id, *earlier.get(id)?)));
             let common: Vec<(u64, usize)> = common.collect();
             if let Some([first, second]) = common.array_windows().find(|[a, b]| b.1 < a.1) {
-                let (first, second, this) = (first.0, second.0, places.len());
+                let first = first.0;
+                let second = second.0;
+                let this = places.len();
                 return wrong(format!(
                     "listener {this} received {first} before {second}, listener {other} after it"
                 ));

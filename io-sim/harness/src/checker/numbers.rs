@@ -37,7 +37,8 @@ mod tests {
         let at = |(number, began): &(i64, u64)| {
             (*number, Span { client: 0, began: Mono(*began), ended: Mono(began + 5) })
         };
-        let (drawn, set) = (drawn.iter().map(at).collect(), set.iter().map(at).collect());
+        let drawn = drawn.iter().map(at).collect();
+        let set = set.iter().map(at).collect();
         check(&NumberHistory { drawn, set }).is_ok()
     }
 

@@ -48,9 +48,11 @@ fn check_topology(topology: &Topology) -> Result<(), String> {
     if let Some(merge) = topology.running_merge() {
         return Err(format!("{merge:?} is not complete"));
     }
-    let (nodes, factor) = (topology.members().count(), usize::from(topology.factor));
+    let nodes = topology.members().count();
+    let factor = usize::from(topology.factor);
     for (shard, record) in &topology.shards {
-        let (voters, copies) = (record.settled.voters.len(), record.settled.all().len());
+        let voters = record.settled.voters.len();
+        let copies = record.settled.all().len();
         let is_right = match *shard {
             SYSTEM_SHARD => copies == nodes && factor.min(nodes) <= voters + 1,
             _ => copies == factor.min(nodes) && (voters == factor || nodes < factor),
@@ -74,7 +76,8 @@ fn check_node(topology: &Topology, host: &Host) -> Result<(), String> {
         return Err(format!("{id} has the stores {stores:?}, and should have {wanted:?}"));
     }
     for (shard, status) in groups {
-        let (group, settled) = (&status.membership.membership, &topology.shards[&shard].settled);
+        let group = &status.membership.membership;
+        let settled = &topology.shards[&shard].settled;
         if group.voters != [settled.voters.clone()] || !group.members.keys().eq(&settled.all()) {
             return Err(format!("{shard} has the members {group:?} on {id}, not {settled:?}"));
         }

@@ -38,7 +38,8 @@ const TABLE: [&str; 3] = [
 /// Returns the scripts that a cluster can follow.
 fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
     let members = world.members();
-    let (nodes, ttl) = (members.len(), CoreConfig::default().versions_ttl);
+    let nodes = members.len();
+    let ttl = CoreConfig::default().versions_ttl;
     let fits = |script: &&str| {
         let needs = script.lines().filter_map(|line| line.strip_prefix("needs "));
         let mut needs = needs.flat_map(str::split_whitespace);
@@ -62,7 +63,8 @@ fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
 ///
 /// [`Checker::Progress`] if all attempts of a script deviate, or one has an anomaly.
 pub fn check(seed: u64, limits: &DrawnLimits, world: &mut World) -> Result<(), Violation> {
-    let (mut rng, mut all) = (Rng::stream(seed, "progress"), scripts(limits, world));
+    let mut rng = Rng::stream(seed, "progress");
+    let mut all = scripts(limits, world);
     rng.shuffle(&mut all);
     all.truncate(all.len().div_ceil(DRAWN_ONE_IN));
     all.iter().try_for_each(|script| follow(script, &mut rng, world))
@@ -85,7 +87,8 @@ fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violatio
             Err((line, got)) => {
                 deviations.push(format!("`{line}` gives {got}"));
                 // A new leader lacks the locks of an open transaction, so another one may commit first.
-                let may_overtake = terms(world) != before && lines.any(|own| ends_rival(own, line));
+                let may_overtake =
+                    terms(world) != before && lines.any(|later_line| ends_rival(later_line, line));
                 if is_anomaly(line, &got) && !may_overtake {
                     break;
                 }
@@ -111,15 +114,16 @@ fn is_anomaly(line: &str, got: &str) -> bool {
 fn ends_rival(later: &str, line: &str) -> bool {
     later.split_once(": ").is_some_and(|(session, query)| {
         !line.starts_with(session)
-            && ["COMMIT", "ROLLBACK"].iter().any(|own| query.starts_with(own))
+            && ["COMMIT", "ROLLBACK"].iter().any(|command| query.starts_with(command))
     })
 }
 
 /// Returns the newest term of each shard. The result changes with each new leader, split and merge.
 fn terms(world: &World) -> BTreeMap<ShardId, u64> {
     let nodes = world.members().into_iter().flat_map(|host| &host.node);
-    let mut all =
-        Vec::from_iter(nodes.flat_map(|node| node.raft_status()).map(|own| (own.0, own.1.term)));
+    let mut all = Vec::from_iter(
+        nodes.flat_map(|node| node.raft_status()).map(|replica| (replica.0, replica.1.term)),
+    );
     all.sort_unstable();
     BTreeMap::from_iter(all)
 }
@@ -128,7 +132,7 @@ fn terms(world: &World) -> BTreeMap<ShardId, u64> {
 /// is at the leader of the system shard then. With `needs cells` all have one node of any kind.
 fn connect(rng: &mut Rng, world: &mut World, script: &str) -> [Dialogue; 4] {
     let [are_apart, are_together] =
-        ["needs peers", "needs gateway"].map(|own| script.contains(own));
+        ["needs peers", "needs gateway"].map(|marker| script.contains(marker));
     let mut nodes = Vec::from_iter(world.members().iter().map(|host| host.id));
     nodes.retain(|id| !(are_apart || are_together) || Some(*id) != world.leader_of(SYSTEM_SHARD));
     let first = one_of(rng, &nodes);
@@ -146,7 +150,8 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
 
 /// Performs a line of a script. Fails with the outcome if that is another one.
 fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), String> {
-    let (node, down) = (sessions[0].node, Duration::from_secs(1));
+    let node = sessions[0].node;
+    let down = Duration::from_secs(1);
     match line.split_once(' ').unwrap_or((line, "")) {
         ("needs", _) => {}
         ("sleep", rest) => {
@@ -168,7 +173,7 @@ fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), S
         ("lose", rest) => inject(world, loss(rest).ok_or("no fault")?),
         ("heal", "") => inject(world, Fault::Heal),
         (name, rest) => {
-            let at = ["a:", "b:", "c:", "d:"].iter().position(|own| *own == name);
+            let at = ["a:", "b:", "c:", "d:"].iter().position(|label| *label == name);
             return statement(rest, &sessions[at.ok_or("no step")?], world);
         }
     }
@@ -177,28 +182,30 @@ fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), S
 
 fn loss(words: &str) -> Option<Fault> {
     let (name, seconds) = words.split_once(' ')?;
-    let kind = Some(*PeerMessageKind::ALL.iter().find(|own| format!("{own:?}") == name)?);
+    let kind = Some(*PeerMessageKind::ALL.iter().find(|kind| format!("{kind:?}") == name)?);
     let fault = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
     Some(Fault::Part(PartFault::Messages(fault), Duration::from_secs(seconds.parse().ok()?)))
 }
 
 fn move_leaders(world: &mut World) {
     let shards = Vec::from_iter(world.topology().shards.keys().copied());
-    for shard in shards.into_iter().filter(|own| *own != SYSTEM_SHARD) {
+    for shard in shards.into_iter().filter(|shard| *shard != SYSTEM_SHARD) {
         inject(world, Fault::HandOver(shard));
     }
 }
 
 fn late_read(delay: Duration) -> Fault {
-    let (operation, harm) = (Some(StoreOperation::Read), StoreHarm::StallOne);
+    let operation = Some(StoreOperation::Read);
+    let harm = StoreHarm::StallOne;
     Fault::Part(PartFault::Store(StoreFault { node: None, shard: None, operation, harm }), delay)
 }
 
 fn check_leaders(world: &World) -> Result<(), String> {
     let nodes = || world.members().into_iter().flat_map(|host| &host.node);
-    let is_served = |id| nodes().filter_map(|node| node.replica(id)).any(|own| own.is_serving());
-    let idle = nodes().flat_map(|node| node.raft_status()).find(|own| !is_served(own.0));
-    idle.map_or(Ok(()), |own| Err(format!("no leader of {}", own.0)))
+    let is_served =
+        |id| nodes().filter_map(|node| node.replica(id)).any(|replica| replica.is_serving());
+    let idle = nodes().flat_map(|node| node.raft_status()).find(|group| !is_served(group.0));
+    idle.map_or(Ok(()), |group| Err(format!("no leader of {}", group.0)))
 }
 
 fn statement(text: &str, session: &Dialogue, world: &mut World) -> Result<(), String> {
@@ -216,7 +223,7 @@ fn statement(text: &str, session: &Dialogue, world: &mut World) -> Result<(), St
     } else {
         session.receive(world)
     };
-    let is_wanted = |got: &str| wanted.split(" or ").any(|own| own == got);
+    let is_wanted = |got: &str| wanted.split(" or ").any(|alternative| alternative == got);
     let got = match outcome {
         None => "waits".to_owned(),
         Some(Outcome::Done { .. }) if wanted == "ok" => return Ok(()),
@@ -240,14 +247,15 @@ mod tests {
     use super::*;
 
     fn deviations(scripts: &[&str]) -> Vec<String> {
-        let (mut cluster, mut rng) = (Cluster::of(3), Rng::new(1));
+        let mut cluster = Cluster::of(3);
+        let mut rng = Rng::new(1);
         cluster.config.initial_shard_count = 2;
         cluster.config.tuning.sql.prepared_transactions_max = 1;
         let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
         world.init();
         scripts
             .iter()
-            .filter_map(|own| Some(follow(own, &mut rng, &mut world).err()?.what))
+            .filter_map(|script| Some(follow(script, &mut rng, &mut world).err()?.what))
             .collect()
     }
 

@@ -77,7 +77,8 @@ impl RaftChecker {
 impl Look<'_> {
     fn order(&self) {
         let Self { shard, node, status, .. } = self;
-        let (purged, applied) = (index(status.purged), index(status.applied));
+        let purged = index(status.purged);
+        let applied = index(status.applied);
         let committed = index(status.committed);
         self.judge.expect(purged <= applied, Checker::IndexOrder, || {
             format!("{node} has purged {shard} to {purged}, applied to {applied}")
@@ -228,7 +229,8 @@ mod tests {
 
     fn verdict(looks: &[Seen]) -> Option<Checker> {
         let judge = Judge::default();
-        let (mut group, mut old) = (Group::default(), BTreeMap::new());
+        let mut group = Group::default();
+        let mut old = BTreeMap::new();
         let thrown = catch_unwind(AssertUnwindSafe(|| {
             for seen in looks {
                 let look = Look {

@@ -75,6 +75,7 @@ fn orders(
     last: &BTreeMap<u32, Vec<u64>>,
     writers: &BTreeMap<(u32, u64), usize>,
 ) -> Result<BTreeMap<u32, Vec<u64>>, Violation> {
+    // Each element of a final list occurs once, and was appended by a transaction that did not abort.
     for (key, list) in last {
         let mut seen = BTreeSet::new();
         for element in list {
@@ -94,6 +95,8 @@ fn orders(
             }
         }
     }
+
+    // Each read must have seen a prefix of the final list.
     for (number, record) in history.records.iter().enumerate() {
         for op in &record.ops {
             let Op::Read(key, list) = op else { continue };
@@ -128,13 +131,13 @@ fn acknowledged_are_there(
 }
 
 fn own_writes(record: &Record) -> Result<(), Violation> {
-    let mut own: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+    let mut appended_by_key: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     for op in &record.ops {
         match op {
-            Op::Append(key, element) => own.entry(*key).or_default().push(*element),
+            Op::Append(key, element) => appended_by_key.entry(*key).or_default().push(*element),
             Op::Read(key, list) => {
-                let own = own.get(key).map(Vec::as_slice).unwrap_or_default();
-                if !list.ends_with(own) {
+                let appended = appended_by_key.get(key).map(Vec::as_slice).unwrap_or_default();
+                if !list.ends_with(appended) {
                     return Err(disorder(format!(
                         "a transaction missed its own appends: {record:?}"
                     )));
@@ -156,11 +159,15 @@ fn dependencies(
             graph[from].insert(to);
         }
     };
+
+    // Write-write edges: the writer of an element precedes the writer of the next one.
     for (key, order) in orders {
         for pair in order.windows(2) {
             edge(writers[&(*key, pair[0])], writers[&(*key, pair[1])]);
         }
     }
+
+    // A reader follows the writer of the last element that it saw, and precedes the writer of the next one.
     for (number, record) in history.records.iter().enumerate() {
         if record.fate != TxnOutcome::Committed {
             continue;
@@ -219,6 +226,8 @@ fn cycle(graph: &[BTreeSet<usize>]) -> Option<Vec<usize>> {
         Open,
         Closed,
     }
+
+    // A node is open while it is on the current path. An edge to an open node closes a cycle.
     let mut marks = vec![Mark::New; graph.len()];
     for start in 0..graph.len() {
         if marks[start] != Mark::New {

@@ -43,6 +43,8 @@ fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<()
         );
         Err(Violation::new(checker, what))
     };
+
+    // Each row that the read saw must come from a change that could be visible at that time.
     for (id, row) in &look.rows {
         let changes = changes.get(&(table, *id)).map(Vec::as_slice).unwrap_or_default();
         let mut written = (0..changes.len()).filter(|at| changes[*at].row == Some(*row));
@@ -54,6 +56,8 @@ fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<()
             );
         }
     }
+
+    // Each row that must exist during the whole read must have been seen.
     let ids = match look.only {
         Some(id) => (table, id)..=(table, id),
         None => (table, 0)..=(table, u64::MAX),

@@ -25,9 +25,9 @@ impl ClientScript for RingMember {
             self.outcomes.borrow_mut().push(outcome);
             return Next::Done;
         }
-        let [own, next] = [self.account, (self.account + 1) % ACCOUNTS]
+        let [lock_own_account, next] = [self.account, (self.account + 1) % ACCOUNTS]
             .map(|id| format!("SELECT 1 FROM accounts WHERE id = {id} FOR UPDATE"));
-        Next::Query(format!("BEGIN; {own}; SELECT pg_sleep(0.1); {next}; ROLLBACK"))
+        Next::Query(format!("BEGIN; {lock_own_account}; SELECT pg_sleep(0.1); {next}; ROLLBACK"))
     }
 }
 

@@ -64,6 +64,8 @@ impl Watch {
             let (life, status) = self.seen.get(&(shard, host.member))?;
             (*life == host.life).then_some(status)
         };
+
+        // Check each replica whose status has changed, against its previous status.
         for (shard, status) in node.raft_changes(seen) {
             let mut old = self.seen.get(&(shard, host.member));
             if old.is_none() {
@@ -76,6 +78,7 @@ impl Watch {
                     format!("{id} had term and membership {before:?} in {shard}, its new replica {after:?}")
                 });
             }
+            // After a restart, or when the replica is trusted again, check what its log has kept.
             let committed = self.raft.committed(shard);
             match old.filter(|(life, _)| *life == host.life) {
                 None => self.durable.restarted(&self.judge, host, shard, &status, committed),
@@ -102,6 +105,8 @@ impl Watch {
             }
             self.seen.insert((shard, host.member), (host.life, status));
         }
+
+        // Check the closed timestamps of all replicas from time to time, even without a change.
         self.inputs += 1;
         if self.inputs.is_multiple_of(CLOSED_EVERY) {
             for (shard, status) in node.raft_status() {
@@ -141,8 +146,10 @@ mod tests {
         }
         let mut world = World::new(1, &Cluster::of(3), &plan, Trace::default());
         let mut seen: BTreeMap<(NodeId, ShardId), RaftStatus> = BTreeMap::new();
-        let (changes, distrusted) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
-        let (counted, doubted) = (Rc::clone(&changes), Rc::clone(&distrusted));
+        let changes = Rc::new(Cell::new(0));
+        let distrusted = Rc::new(Cell::new(false));
+        let counted = Rc::clone(&changes);
+        let doubted = Rc::clone(&distrusted);
         world.observe(Box::new(move |hosts, id| {
             let Some(node) = hosts[&id].node.as_ref() else { return };
             let reported = node.raft_changes(|shard| seen.get(&(id, shard)));

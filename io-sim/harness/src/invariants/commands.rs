@@ -39,11 +39,13 @@ impl Shard {
         fate: Fate,
         rows: Pairs,
     ) -> Result<Vec<Key>, Violation> {
-        let (index, mut keys) = (self.applied, Vec::new());
+        let index = self.applied;
+        let mut keys = Vec::new();
         ensure!(self.threshold < at, OldVersions, "{txn} writes at {at}, below the threshold");
         self.writers.insert(txn, index);
         for (key, value) in rows.into_iter().filter(|(key, _)| is_row(&key.0)) {
-            let (header, fence) = (header_of(&value), self.fences.get(&table_of(&key.0)));
+            let header = header_of(&value);
+            let fence = self.fences.get(&table_of(&key.0));
             ensure!(self.hashes().contains(header.hash), Topology, "{key} has a foreign hash");
             ensure!(
                 fate == Fate::Loaded || fence <= Some(&header.schema),
@@ -52,9 +54,10 @@ impl Shard {
                 header.schema
             );
             let versions = self.rows.entry(key.0.clone()).or_default();
-            let end = versions.partition_point(|it| it.at <= at);
-            if let Some(same) =
-                versions[..end].last_mut().filter(|it| it.at == at && it.deleted.is_none())
+            let end = versions.partition_point(|version| version.at <= at);
+            if let Some(same) = versions[..end]
+                .last_mut()
+                .filter(|version| version.at == at && version.deleted.is_none())
             {
                 ensure!(fate == Fate::Loaded, Atomicity, "{txn} writes {key} again: {same:?}");
                 same.deleted = Some(index);
@@ -72,7 +75,9 @@ impl Shard {
     fn update(&mut self, keys: &[Key], at: Timestamp, change: impl Fn(&mut Written, u64)) {
         for key in keys {
             let mut versions = self.rows.get_mut(&key.0).into_iter().flatten();
-            if let Some(version) = versions.rfind(|it| it.at == at && it.deleted.is_none()) {
+            if let Some(version) =
+                versions.rfind(|version| version.at == at && version.deleted.is_none())
+            {
                 change(version, self.applied);
             }
         }
@@ -96,11 +101,14 @@ impl Model {
         answers: &[ApplyAnswer],
     ) -> Verdict {
         let id = machine.shard();
+
+        // Apply the entries that no other replica has applied to the model yet.
         let before = self.shard(id).applied;
         for (entry, answer) in
-            entries.iter().zip(answers).filter(|(it, _)| before < it.position.index)
+            entries.iter().zip(answers).filter(|(entry, _)| before < entry.position.index)
         {
-            let (shard, position) = (self.shard(id), entry.position);
+            let shard = self.shard(id);
+            let position = entry.position;
             shard.applied += 1;
             ensure!(shard.applied == position.index, IndexOrder, "{position} follows a gap");
             match &entry.payload {
@@ -112,8 +120,9 @@ impl Model {
                         "{position} is of another term"
                     );
                     // A detached replica cannot detect a repeated closing of its shard, and no proposer uses that answer (seed 16400266).
-                    let is_guess =
-                        machine.applied_position().is_none_or(|own| own.index < position.index);
+                    let is_guess = machine
+                        .applied_position()
+                        .is_none_or(|applied| applied.index < position.index);
                     let closes = matches!(command.parts[..], [Part::Retire(_) | Part::Freeze(_)]);
                     if is_guess && closes && (shard.is_retired || shard.frozen.is_some()) {
                         continue;
@@ -124,10 +133,17 @@ impl Model {
                 ApplyPayload::Command(_) | ApplyPayload::Blank => {}
             }
         }
+
+        // If the replica is at the same index as the model, compare its intents, its threshold and its records.
         let shard = self.shard(id);
         if machine.applied_position().is_some_and(|at| at.index == shard.applied) {
-            let [own, wanted] = [machine.oldest_prepared(), shard.intents.keys().next().copied()];
-            ensure!(own == wanted, StoredState, "the oldest intent is {own:?}, not {wanted:?}");
+            let [oldest_intent, wanted] =
+                [machine.oldest_prepared(), shard.intents.keys().next().copied()];
+            ensure!(
+                oldest_intent == wanted,
+                StoredState,
+                "the oldest intent is {oldest_intent:?}, not {wanted:?}"
+            );
             ensure!(shard.threshold <= machine.threshold(), OldVersions, "the threshold falls");
             let kept = machine.oldest_recorded();
             // A merged shard can begin with a threshold above the records of one parent.
@@ -197,7 +213,7 @@ impl Model {
             Part::Retire(split) => self.split(split)?,
             Part::Freeze(merge) => shard.frozen = Some((merge, shard.applied)),
             Part::Thaw(merge) => {
-                shard.frozen.take_if(|(own, _)| *own == merge);
+                shard.frozen.take_if(|(frozen_merge, _)| *frozen_merge == merge);
                 ensure!(self.topology.merges.proposed != Some(merge), Topology, "{merge:?} thaws");
             }
             Part::RaiseThreshold { .. }
@@ -221,9 +237,13 @@ impl Model {
         let shard = self.shard(id);
         ensure!(shard.closed < at, ClosedTimestamps, "{txn} writes at {at}, which is closed");
         let marker = rows.first().and_then(|(key, _)| Marker::of(key));
+
+        // Write the rows as intents.
         let mut keys = shard.write(txn, at, Fate::Intent, rows)?;
         let written = keys.len();
         shard.intents.entry(at).or_default().extend_from_slice(&keys);
+
+        // A marker decides about the spilled batches of its owner. A commit marker also counts their keys as changed.
         if let Some((owner, marker)) = marker {
             let is_known = shard.spills.contains_key(&owner);
             let spill = shard.spills.entry(owner).or_default();
@@ -241,6 +261,8 @@ impl Model {
             );
         }
         self.add_changes(id, marker.map_or(txn, |(owner, _)| owner), marker.is_some(), at, keys)?;
+
+        // The attempt is committed when all its parts are prepared. A transaction has only one outcome.
         let attempt =
             self.attempts.entry(at).or_insert_with(|| Attempt { txn, ..Attempt::default() });
         ensure!(attempt.txn == txn, Timestamps, "{txn} and {} both write at {at}", attempt.txn);
@@ -282,7 +304,7 @@ impl Model {
             for ((_, read), all) in self.promises.range((place, at)..=(place, Timestamp::MAX)) {
                 for promise in all
                     .iter()
-                    .filter(|promise| promise.reader.map_or(!is_marker, |own| own != writer))
+                    .filter(|promise| promise.reader.map_or(!is_marker, |reader| reader != writer))
                 {
                     let mut inside = keys.range::<Key, _>(&promise.span.start..&promise.span.end);
                     let key = inside.find(|(_, hash)| promise.hashes.contains(**hash));
@@ -305,6 +327,8 @@ impl Model {
         else {
             return Ok(());
         };
+
+        // An attempt that lacks a part at this point is aborted. The entry must have the same outcome.
         let outcome = *attempt.is_committed.get_or_insert(false);
         ensure!(
             outcome == is_committed,
@@ -320,9 +344,12 @@ impl Model {
             shard.decide(&keys, at, Fate::Aborted);
             shard.delete(&keys, at);
         }
+
+        // If the attempt has committed a marker, apply it to the spilled batches of its owner.
         let mut spills = shard.spills.iter_mut();
-        let marker = spills
-            .find_map(|(owner, spill)| Some((*owner, spill.marker.take_if(|it| it.0 == at)?.1)));
+        let marker = spills.find_map(|(owner, spill)| {
+            Some((*owner, spill.marker.take_if(|marker| marker.0 == at)?.1))
+        });
         match marker.filter(|_| is_committed) {
             Some((owner, Marker::Commit)) => self.end_spill(id, owner, SpillPhase::Committed(at)),
             Some((owner, Marker::Abort)) => self.end_spill(id, owner, SpillPhase::Aborted),
@@ -336,24 +363,30 @@ impl Model {
 
     fn spill(&mut self, id: ShardId, txn: TxnId, at: Timestamp, change: SpillChange) -> Verdict {
         let shard = self.shard(id);
+
+        // Only a purge is allowed after the marker or the end of the transaction.
         if let SpillChange::Purge(keys) = change {
             shard.delete(&keys, at);
             return Ok(());
         }
         let spill = shard.spills.entry(txn).or_default();
-        let (phase, last) = (spill.phase, spill.last);
+        let phase = spill.phase;
+        let last = spill.last;
         ensure!(
             phase == SpillPhase::Open && spill.marker.is_none(),
             Atomicity,
             "the batches of {txn} change after its marker or its end: {phase:?}"
         );
         spill.last = at.max(last);
+
+        // Writes and appends yield the rows of a new batch. The other changes return early.
         let rows = match change {
             SpillChange::Write { writes, .. } => pairs(writes),
             SpillChange::Append(_, rows) => {
                 let rows = unpacked(&rows);
                 for (key, _) in &rows {
-                    let newest = shard.versions(&key.0).iter().rfind(|it| it.deleted.is_none());
+                    let newest =
+                        shard.versions(&key.0).iter().rfind(|version| version.deleted.is_none());
                     ensure!(
                         shard.is_void(newest),
                         WriteConflicts,
@@ -373,6 +406,8 @@ impl Model {
             SpillChange::Abort => return self.end_spill(id, txn, SpillPhase::Aborted),
             SpillChange::Guard(_) | SpillChange::Purge(_) => return Ok(()),
         };
+
+        // The batches of a transaction have increasing timestamps.
         ensure!(last < at, Atomicity, "the batch {at} of {txn} follows {last}");
         let keys = shard.write(txn, at, Fate::Pending(txn), rows)?;
         shard.spills.entry(txn).or_default().batches.insert(at, keys);

@@ -36,8 +36,10 @@ pub fn check(world: &mut World) -> Result<(), Violation> {
         world.run_for(POLL_EVERY);
         let found = leftovers(world);
         left.retain(|kind, _| found.contains_key(kind));
-        for (kind, own) in left.iter_mut().filter(|(kind, own)| own.0 != found[*kind]) {
-            *own = (found[kind], world.now());
+        for (kind, first_seen) in
+            left.iter_mut().filter(|(kind, first_seen)| first_seen.0 != found[*kind])
+        {
+            *first_seen = (found[kind], world.now());
         }
     }
     Ok(())
@@ -48,12 +50,14 @@ fn leftovers(world: &World) -> BTreeMap<String, Option<u64>> {
     let mut found = BTreeMap::new();
     for host in world.members() {
         let Some(node) = &host.node else { continue };
-        let (mut kinds, [tasks, calls], mut tasks_max) =
-            (node.leftovers(), node.tasks_and_calls(), TASKS_MAX[0]);
+        let mut kinds = node.leftovers();
+        let [tasks, calls] = node.tasks_and_calls();
+        let mut tasks_max = TASKS_MAX[0];
         for (shard, status) in node.raft_status() {
             tasks_max += TASKS_MAX[1] + TASKS_MAX[2] * status.membership.membership.members.len();
-            let own = node.replica(shard).into_iter().flat_map(|replica| replica.leftovers());
-            found.extend(own.filter(|it| it.1).map(|(kind, _)| {
+            let replica_leftovers =
+                node.replica(shard).into_iter().flat_map(|replica| replica.leftovers());
+            found.extend(replica_leftovers.filter(|leftover| leftover.1).map(|(kind, _)| {
                 (
                     format!("{kind} in {shard} on {}", host.id),
                     (kind == TIMED_PER_TERM).then_some(status.term),
@@ -69,7 +73,7 @@ fn leftovers(world: &World) -> BTreeMap<String, Option<u64>> {
         found.extend(
             kinds
                 .iter()
-                .filter(|it| it.1)
+                .filter(|leftover| leftover.1)
                 .map(|(kind, _)| (format!("{kind} on {}", host.id), None)),
         );
     }

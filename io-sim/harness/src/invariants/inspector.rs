@@ -62,10 +62,12 @@ struct Process {
 
 /// Checks all nodes of a world from now on. The cluster must not be initialized yet.
 pub fn watch(world: &mut World, judge: &Judge) {
-    let (judge, shared) = (judge.clone(), Rc::<Shared>::default());
+    let judge = judge.clone();
+    let shared = Rc::<Shared>::default();
     let mut processes = BTreeMap::<NodeId, (u64, Rc<Process>)>::new();
     world.observe(Box::new(move |hosts, id| {
-        let Some((host, node)) = hosts.get(&id).and_then(|it| Some((it, it.node.as_ref()?))) else {
+        let Some((host, node)) = hosts.get(&id).and_then(|host| Some((host, host.node.as_ref()?)))
+        else {
             return;
         };
         let (life, process) = processes.entry(id).or_default();
@@ -104,6 +106,8 @@ impl Process {
             let granted = model.granted();
             model.time.observe(host, granted)
         });
+
+        // A store must not be used after a failed write.
         for shard in self.failed.take() {
             self.check(shard, |_| {
                 ensure!(
@@ -114,6 +118,8 @@ impl Process {
                 Ok(())
             });
         }
+
+        // A replica must not take part in an election with a log that ends before its creation.
         for (shard, end) in self.log_ends.take() {
             let status = node.raft_status().into_iter().find(|(id, _)| *id == shard);
             let since = status.map_or(0, |(_, status)| status.since);
@@ -126,9 +132,13 @@ impl Process {
                 Ok(())
             });
         }
+
+        // Compare each newly loaded store with the model as soon as the node uses it.
         for shard in self.loaded.borrow_mut().extract_if(.., |shard| node.uses_store(*shard)) {
             self.check(shard, |model| compare(model, host, node, shard, &mut 0));
         }
+
+        // Compare the other replicas in turn. The cost of one comparison determines the delay before the next.
         let (mut shard, mut cost) = self.turn.get();
         if cost == 0 {
             (shard, cost) =
@@ -191,7 +201,9 @@ fn check_read(
             Request::Scan(body) | Request::Stale(StaleRead::Scan(body)),
             Response::Rows { rows, resume, .. },
         ) => {
-            let rows = rows.iter().map(|(key, it)| (&key.0[..], (Some(it.at), &it.value[..])));
+            let rows = rows
+                .iter()
+                .map(|(key, version)| (&key.0[..], (Some(version.at), &version.value[..])));
             match body.reverse {
                 true => model.check_scan(origin, body, resume.as_ref(), rows.rev()),
                 false => model.check_scan(origin, body, resume.as_ref(), rows),
@@ -215,16 +227,17 @@ fn check_read(
         (Request::WrittenKeys(body), Response::WrittenKeys(from, keys)) => {
             model.check_write_times(origin.0, body, |key| listed(keys, key).max(*from))
         }
-        (Request::WrittenSince(own), Response::WrittenKeys(from, keys)) => {
-            let from = own.1.previous().max(*from);
-            model.check_write_times(origin.0, &own.0, |key| listed(keys, key).max(from))
+        (Request::WrittenSince(body_and_since), Response::WrittenKeys(from, keys)) => {
+            let from = body_and_since.1.previous().max(*from);
+            model.check_write_times(origin.0, &body_and_since.0, |key| listed(keys, key).max(from))
         }
         _ => Ok(()), // no read, or a refused one
     }
 }
 
 fn listed(keys: &[(Key, Timestamp)], key: &Key) -> Timestamp {
-    keys.binary_search_by(|(own, _)| own.cmp(key)).map_or(Timestamp::ZERO, |at| keys[at].1)
+    keys.binary_search_by(|(listed_key, _)| listed_key.cmp(key))
+        .map_or(Timestamp::ZERO, |at| keys[at].1)
 }
 
 impl Inspector for Process {
@@ -241,6 +254,8 @@ impl Inspector for Process {
         response: &Response,
     ) {
         let id = replica.shard();
+
+        // Compare the response with the model.
         self.check(id, |model| match (request, response) {
             (
                 Request::Commit(body) | Request::Spill(SpillBody::Write { batch: body, .. }),
@@ -268,12 +283,14 @@ impl Inspector for Process {
                 Ok(())
             }
             (Request::Beat(body), _) => {
-                let is_watched = replica.last_heard().iter().any(|own| own.0 == body.node);
+                let is_watched = replica.last_heard().iter().any(|contact| contact.0 == body.node);
                 ensure!(is_watched, Topology, "the silence of {} would go unnoticed", body.node);
                 Ok(())
             }
             _ => check_read(model, (id, arrival.applied), request, response),
         });
+
+        // Then check that the replica protects what was read, and that its lock table is consistent.
         self.check(id, |model| model.check_protection(replica, request));
         let is_lockless = matches!(
             request,
@@ -290,8 +307,13 @@ impl Inspector for Process {
 
     fn closed(&self, replica: &Replica, at: Timestamp, index: u64) {
         self.check(replica.shard(), |model| {
-            let (shard, applied) = (model.shard(replica.shard()), applied_index(replica.machine()));
-            shard.closings.entry(at).and_modify(|own| *own = index.min(*own)).or_insert(index);
+            let shard = model.shard(replica.shard());
+            let applied = applied_index(replica.machine());
+            shard
+                .closings
+                .entry(at)
+                .and_modify(|closing_index| *closing_index = index.min(*closing_index))
+                .or_insert(index);
             let used = replica.closed_timestamp().unwrap_or_default();
             let needed = shard.closings.get(&used).copied().unwrap_or(0);
             ensure!(

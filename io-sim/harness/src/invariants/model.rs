@@ -134,7 +134,7 @@ impl Shard {
 
     /// Whether a version equals no version: it is a tombstone that a store may have removed.
     pub(super) fn is_void(&self, version: Option<&Written>) -> bool {
-        version.is_none_or(|it| !it.is_live() && it.at <= self.threshold)
+        version.is_none_or(|version| !version.is_live() && version.at <= self.threshold)
     }
 }
 

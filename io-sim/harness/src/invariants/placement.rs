@@ -14,12 +14,13 @@ pub(super) fn check([old, new]: [&Topology; 2], reports: &NodeReports, policy: &
     let is_open =
         |node: &NodeId| is_active(node) && reports.is_live(*node) && !reports.full.contains(node);
     for (id, record) in &old.shards {
-        let (before, after) = (&record.target().voters, &new.shards[id].target().voters);
+        let before = &record.target().voters;
+        let after = &new.shards[id].target().voters;
         for added in &(after - before) - &record.settled.voters {
             ensure!(is_open(&added), Topology, "{id} moves to {added}, despite {reports:?}");
             let may_return = |node: &&NodeId| {
                 let is_dead =
-                    reports.silence.get(node).is_some_and(|own| policy.dead_after <= *own);
+                    reports.silence.get(node).is_some_and(|silence| policy.dead_after <= *silence);
                 is_active(node)
                     && record.settled.voters.contains(node)
                     && !reports.is_live(**node)
@@ -35,9 +36,9 @@ pub(super) fn check([old, new]: [&Topology; 2], reports: &NodeReports, policy: &
     let is_still = new.running_merge().is_none()
         && new.running_splits().next().is_none()
         && new.members().all(|(node, _)| is_open(&node))
-        && new.data_shards().all(|(id, own)| {
+        && new.data_shards().all(|(id, shard)| {
             let is_small = reports.bytes.get(&id).is_some_and(|bytes| *bytes < SMALL_SHARD_BYTES);
-            is_small && own.moving.is_none() && own.settled.learners.is_empty()
+            is_small && shard.moving.is_none() && shard.settled.learners.is_empty()
         });
     if is_still { check_balance(new, policy) } else { Ok(()) }
 }
@@ -45,10 +46,10 @@ pub(super) fn check([old, new]: [&Topology; 2], reports: &NodeReports, policy: &
 /// Checks that the nodes of a zone have similar numbers of replicas.
 fn check_balance(topology: &Topology, policy: &Policy) -> Verdict {
     let count = |node| {
-        topology.data_shards().filter(|own| own.1.settled.voters.contains(&node)).count() as u64
+        topology.data_shards().filter(|shard| shard.1.settled.voters.contains(&node)).count() as u64
     };
-    let all = Vec::from_iter(topology.members().map(|(node, own)| (count(node), &own.zone)));
-    let most = all.iter().map(|own| own.0).max().unwrap_or(0);
+    let all = Vec::from_iter(topology.members().map(|(node, member)| (count(node), &member.zone)));
+    let most = all.iter().map(|load| load.0).max().unwrap_or(0);
     // The sizes of small shards make up to a sixteenth of a node's load.
     let tolerated = 2 + most * (policy.threshold_per_mille + 100) / 1_000;
     let is_level = all.iter().all(|a| all.iter().all(|b| a.1 != b.1 || a.0 <= b.0 + tolerated));

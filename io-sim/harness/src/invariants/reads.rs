@@ -45,9 +45,9 @@ impl View<'_> {
             Fate::Pending(txn) if txn == self.reader => {
                 (version.at <= self.last_batch).then_some((OWN_VERSION, true))
             }
-            Fate::Pending(txn) => {
-                attempt(self.shard.spills[&txn].marker.filter(|it| it.1 == Marker::Commit)?.0)
-            }
+            Fate::Pending(txn) => attempt(
+                self.shard.spills[&txn].marker.filter(|marker| marker.1 == Marker::Commit)?.0,
+            ),
             Fate::Aborted => None,
         }
     }
@@ -61,6 +61,8 @@ impl View<'_> {
         omits_tombstones: bool,
     ) -> Verdict {
         let mut wanted = None;
+
+        // Search from the newest version for one that explains the result.
         for version in versions.iter().rev() {
             let Some((from, is_certain)) = self.visibility(version) else { continue };
             if self.at < from && self.newest_at.is_none() {
@@ -80,6 +82,7 @@ impl View<'_> {
             if is_equal && is_certain {
                 return Ok(());
             }
+            // The read had to see this version, so no older one can explain the result.
             if from <= self.at
                 || version.fate == Fate::Committed(from) && Some(version.decided) <= self.newest_at
             {
@@ -87,6 +90,8 @@ impl View<'_> {
                 break;
             }
         }
+
+        // No version matches. That is correct only if none had to be seen and none was returned.
         let Self { reader, at, .. } = self;
         let found = found.map(|(at, _)| at.map(|at| at.to_string()));
         ensure!(
@@ -101,7 +106,8 @@ impl View<'_> {
     /// Checks that the reader has not lost its batches.
     fn check_reader(&self) -> Verdict {
         let Self { reader, shard, at, .. } = self;
-        let is_aborted = shard.spills.get(reader).is_some_and(|it| it.phase == SpillPhase::Aborted);
+        let is_aborted =
+            shard.spills.get(reader).is_some_and(|spill| spill.phase == SpillPhase::Aborted);
         ensure!(!is_aborted, ServedReads, "{reader} reads without its aborted batches");
         ensure!(*at <= self.model.oracle_limit, Timestamps, "{reader} reads at the future {at}");
         Ok(())
@@ -118,7 +124,8 @@ impl Model {
         last_batch: Timestamp,
     ) -> Option<View<'_>> {
         let (id, arrived) = origin;
-        let shard = self.shards.get(&id).filter(|it| it.writers.get(&reader) <= Some(&arrived))?;
+        let shard =
+            self.shards.get(&id).filter(|shard| shard.writers.get(&reader) <= Some(&arrived))?;
         Some(View { model: self, shard, reader, at, last_batch, newest_at: None })
     }
 
@@ -131,7 +138,8 @@ impl Model {
         reader: Option<TxnId>,
     ) {
         if !span.is_empty() && self.covers(&span.start.0) {
-            let (place, hashes) = (place_of(&span.start.0), self.shard(id).hashes());
+            let place = place_of(&span.start.0);
+            let hashes = self.shard(id).hashes();
             self.new_promises.push((span.clone(), at));
             self.promises.entry((place, at)).or_default().push(Promise { span, hashes, reader });
         }
@@ -149,7 +157,7 @@ impl Model {
             let rows = &self.shard(replica.shard()).rows;
             let last = (!span.is_point())
                 .then(|| rows.range::<Bytes, _>(&span.start.0..&span.end.0).next_back());
-            for key in last.flatten().map(|own| Key(own.0.clone())).iter().chain([&span.start]) {
+            for key in last.flatten().map(|row| Key(row.0.clone())).iter().chain([&span.start]) {
                 let is_protected = replica.newest_read(key, writer).is_none_or(|read| at <= read);
                 ensure!(
                     is_protected,
@@ -175,7 +183,7 @@ impl Model {
             for (Key(key), found) in
                 body.keys.iter().zip(found).filter(|(key, _)| self.covers(&key.0))
             {
-                let found = found.as_ref().map(|it| (Some(it.at), &it.value[..]));
+                let found = found.as_ref().map(|version| (Some(version.at), &version.value[..]));
                 view.check(key, view.shard.versions(key), found, false)?;
             }
         }
@@ -193,16 +201,18 @@ impl Model {
         rest: Option<&Span>,
         rows: impl Iterator<Item = (&'a [u8], Returned<'a>)>,
     ) -> Verdict {
-        let is_rest = |it: &Span| {
-            if body.reverse { it.start == body.span.start } else { it.end == body.span.end }
+        let is_rest = |span: &Span| {
+            if body.reverse { span.start == body.span.start } else { span.end == body.span.end }
         };
         ensure!(rest.is_none_or(is_rest), ServedReads, "{rest:?} is no rest of {:?}", body.span);
-        let (span, mut rows) = (body.span.scanned(rest, body.reverse), rows.peekable());
+        let span = body.span.scanned(rest, body.reverse);
+        let mut rows = rows.peekable();
         let view = self.view(origin, body.txn.id, body.at, body.last_batch);
         if let Some(view) = view.filter(|_| self.covers(&span.start.0)) {
             view.check_reader()?;
             for (key, versions) in view.shard.within(&span) {
-                let found = rows.next_if(|(own, _)| **own == key[..]).map(|(_, found)| found);
+                let found =
+                    rows.next_if(|(row_key, _)| **row_key == key[..]).map(|(_, found)| found);
                 view.check(key, versions, found, true)?;
             }
             let extra = rows.next().map(|(key, _)| shown(key));

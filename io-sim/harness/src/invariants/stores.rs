@@ -31,7 +31,7 @@ impl Stored<'_> {
     fn peek(&mut self) -> Option<(&[u8], Timestamp)> {
         let hashes = self.machine.untrimmed_hashes();
         while !is_row(self.cursor.key()?)
-            || hashes.is_some_and(|own| !own.contains(header_of(&self.cursor.value()).hash))
+            || hashes.is_some_and(|hashes| !hashes.contains(header_of(&self.cursor.value()).hash))
         {
             self.cursor.next();
         }
@@ -40,7 +40,8 @@ impl Stored<'_> {
 
     /// Passes the versions of the next key. The store may lack only those that no reader above its threshold finds.
     fn check_key(&mut self, key: &[u8], versions: &[Written], cost: &mut usize) -> Verdict {
-        let (applied, threshold) = (applied_index(self.machine), self.machine.threshold());
+        let applied = applied_index(self.machine);
+        let threshold = self.machine.threshold();
         // Whether the store has the newest version up to the threshold, once that is passed.
         let mut has_base = None;
         for version in versions.iter().rev() {
@@ -53,7 +54,7 @@ impl Stored<'_> {
                 self.cursor.next();
                 return self.check_key(
                     key,
-                    &versions[..versions.partition_point(|it| it.at < version.at)],
+                    &versions[..versions.partition_point(|older| older.at < version.at)],
                     cost,
                 );
             } else if !version.is_stored(applied) {
@@ -122,18 +123,23 @@ impl Shard {
 impl Model {
     /// Checks each entry of the row cache. Scans each cached span at the newest timestamp, and just before its last changes.
     pub(super) fn check_caches(&self, replica: &Replica, cost: &mut usize) -> Verdict {
-        let (shard, cache) = (&self.shards[&replica.shard()], replica.row_cache());
+        let shard = &self.shards[&replica.shard()];
+        let cache = replica.row_cache();
         let applied = applied_index(replica.machine());
+
+        // Each entry of the row cache must describe the newest stored version of its key.
         for (key, cached) in cache.entries().filter(|(key, _)| self.covers(key)) {
             *cost += 4;
             // A commit may be below an aborted batch that is not purged yet.
-            let counts = |it: &&Written| {
-                it.is_stored(applied) && (it.fate != Fate::Aborted || applied < it.decided)
+            let counts = |version: &&Written| {
+                version.is_stored(applied)
+                    && (version.fate != Fate::Aborted || applied < version.decided)
             };
             let newest = shard.versions(key).iter().rfind(counts);
             let is_right = match cached.at {
                 None => shard.is_void(newest),
-                Some(at) => newest.is_some_and(|it| (it.at, it.is_live()) == (at, cached.live)),
+                Some(at) => newest
+                    .is_some_and(|version| (version.at, version.is_live()) == (at, cached.live)),
             };
             ensure!(
                 is_right,
@@ -142,10 +148,15 @@ impl Model {
                 shown(key)
             );
         }
+
+        // Each cached span must return the same rows as the model.
         for span in cache.ranges().spans().filter(|span| self.covers(&span.start.0)) {
             let before_last = |is_live| {
                 let newest = shard.within(&span).filter_map(|(_, versions)| versions.last());
-                newest.filter(|it| it.is_live() == is_live).map(|it| it.at.previous()).max()
+                newest
+                    .filter(|version| version.is_live() == is_live)
+                    .map(|version| version.at.previous())
+                    .max()
             };
             let times = [Some(self.oracle_limit), before_last(true), before_last(false)];
             for at in times.into_iter().flatten().filter(|at| shard.threshold < *at) {
@@ -166,10 +177,12 @@ fn check_span(shard: &Shard, replica: &Replica, span: &Span, at: Timestamp) -> V
     }
     let span = span.scanned(rest.as_ref(), reverse);
     let wanted = shard.within(&span).filter_map(|(key, versions)| {
-        let version = versions.iter().rfind(|it| it.at <= at && it.is_stored(applied))?;
+        let version =
+            versions.iter().rfind(|version| version.at <= at && version.is_stored(applied))?;
         version.is_live().then_some((key, version.at, &version.value))
     });
-    let is_right = wanted.eq(rows.iter().map(|(key, it)| (key, it.timestamp, &it.value)));
+    let is_right =
+        wanted.eq(rows.iter().map(|(key, version)| (key, version.timestamp, &version.value)));
     ensure!(is_right, Caches, "the range cache has {} wrong rows for {span:?} at {at}", rows.len());
     Ok(())
 }

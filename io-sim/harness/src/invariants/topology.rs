@@ -32,9 +32,9 @@ impl Model {
         let mut intervals =
             Vec::from_iter(next.data_shards().flat_map(|(id, _)| self.shard(id).hashes));
         intervals.sort();
-        let end = intervals
-            .iter()
-            .try_fold(0, |next, it| (u32::from(it.first) == next).then(|| u32::from(it.last) + 1));
+        let end = intervals.iter().try_fold(0, |next, interval| {
+            (u32::from(interval.first) == next).then(|| u32::from(interval.last) + 1)
+        });
         ensure!(end == Some(1 << 16), Topology, "the shards have the hashes {intervals:?}");
         self.topology = next;
         Ok(())
@@ -59,13 +59,16 @@ impl Model {
             ..Shard::default()
         };
         let threshold = merge.ids().map(|id| self.shard(id).threshold).into_iter().max();
+
+        // Retire both parents, which must be frozen for this merge. The child inherits their rows, intents and fences.
         for id in merge.ids() {
             let parent = self.shard(id);
             let has_spills = parent
                 .spills
                 .values()
-                .any(|it| matches!(it.phase, SpillPhase::Open | SpillPhase::Detached));
-            let frozen_at = parent.frozen.filter(|(own, _)| *own == merge && !has_spills);
+                .any(|spill| matches!(spill.phase, SpillPhase::Open | SpillPhase::Detached));
+            let frozen_at =
+                parent.frozen.filter(|(frozen_merge, _)| *frozen_merge == merge && !has_spills);
             ensure!(frozen_at.is_some(), Topology, "{merge:?} is decided, and {id} is not frozen");
             parent.is_retired = true;
             child.applied = frozen_at.map_or(0, |(_, index)| index).max(child.applied);
@@ -86,6 +89,8 @@ impl Model {
             "{} is created twice",
             merge.child
         );
+
+        // The child begins with the higher threshold of its parents.
         self.raise_threshold(merge.child, threshold.unwrap_or_default())
     }
 }

@@ -25,20 +25,26 @@ impl Model {
         body: &CommitBody,
         at: Timestamp,
     ) -> Verdict {
-        let (shard, txn) = (&self.shards[&id], body.txn.id);
+        let shard = &self.shards[&id];
+        let txn = body.txn.id;
         for write in body.writes.iter().filter(|write| self.covers(&write.key.0)) {
-            let (key, versions) = (&write.key, shard.versions(&write.key.0));
-            let own = versions.iter().rfind(|it| it.at == at && row_of(it) == write.row.as_deref());
-            ensure!(own.is_some(), Atomicity, "{key} of {txn} is accepted and not written");
-            let added = own.map_or(0, |own| own.added);
-            let old = versions
+            let key = &write.key;
+            let versions = shard.versions(&write.key.0);
+            // Find the version that this write has added, and the one that it has replaced.
+            let written = versions
                 .iter()
-                .rfind(|it| it.added < added && (it.fate != Fate::Aborted || added < it.decided));
-            let has_batch = |it: &Written| {
-                shard.spills.get(&txn).is_some_and(|own| own.batches.contains_key(&it.at))
+                .rfind(|version| version.at == at && row_of(version) == write.row.as_deref());
+            ensure!(written.is_some(), Atomicity, "{key} of {txn} is accepted and not written");
+            let added = written.map_or(0, |written| written.added);
+            let old = versions.iter().rfind(|version| {
+                version.added < added && (version.fate != Fate::Aborted || added < version.decided)
+            });
+            let has_batch = |version: &Written| {
+                shard.spills.get(&txn).is_some_and(|spill| spill.batches.contains_key(&version.at))
             };
             // An aborted write has no effect, and the model has no owner for the aborted batches below it.
-            let is_unknown = own.is_some_and(|own| own.fate == Fate::Aborted);
+            let is_unknown = written.is_some_and(|written| written.fate == Fate::Aborted);
+            // The replaced version must be earlier than the write, and must be the one that the transaction expected.
             let is_earlier = old.is_none_or(|old| match old.fate {
                 Fate::Committed(commit) => commit < at || has_batch(old),
                 Fate::Intent => old.at < at && self.is_committed(old.at),
@@ -62,6 +68,8 @@ impl Model {
                 write.expect
             );
         }
+
+        // A change of the catalog must agree with the catalog version of the timestamps that were granted.
         if body.catalog {
             self.catalog_changes.insert(at);
             let same = self.grants.values().rfind(|[first, _]| *first <= at);
@@ -117,12 +125,12 @@ impl Model {
             .grants
             .range(..=catalog_version)
             .next_back()
-            .map_or(before, |(_, it)| it[1].max(before));
+            .map_or(before, |(_, grants)| grants[1].max(before));
         let above = self
             .grants
             .range(catalog_version + 1..)
             .next()
-            .map_or(self.oracle_limit.next(), |(_, it)| it[0]);
+            .map_or(self.oracle_limit.next(), |(_, grants)| grants[0]);
         ensure!(
             below < first && body.at_least <= first && last < above,
             Timestamps,
@@ -162,7 +170,7 @@ impl Model {
     /// Checks that a commit has moved a counter over a block of numbers, and that no other block has this commit.
     pub(super) fn check_block(&mut self, counter: &Key, first: i64, end: i64) -> Verdict {
         let versions = self.shards[&SYSTEM_SHARD].versions(&counter.0).iter().rev();
-        let mut versions = versions.filter(|it| self.is_committed(it.at)).peekable();
+        let mut versions = versions.filter(|version| self.is_committed(version.at)).peekable();
         let mut commit = None;
         while commit.is_none()
             && let Some(version) = versions.next()
@@ -173,7 +181,7 @@ impl Model {
                     .and_then(|old| row_of(old))
                     .is_none_or(|old| old == first.to_be_bytes());
             commit = Some((counter.clone(), version.at))
-                .filter(|it| is_block && !self.used_blocks.contains(it));
+                .filter(|block| is_block && !self.used_blocks.contains(block));
         }
         ensure!(
             commit.is_some(),

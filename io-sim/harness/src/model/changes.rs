@@ -61,7 +61,7 @@ impl NewRows {
         let mut rows: Vec<Tuple> = Vec::new();
         for _ in 0..count {
             let row: Tuple = std::array::from_fn(|column| draw.value(column));
-            if rows.iter().all(|own| own[K] != row[K]) {
+            if rows.iter().all(|earlier_row| earlier_row[K] != row[K]) {
                 rows.push(row);
             }
         }
@@ -74,7 +74,8 @@ impl NewRows {
 
     /// Returns rows with successive keys, which only a unique index can refuse.
     fn series(draw: &mut Drawing<'_>, low: i32, count: i32) -> Self {
-        let (stamp, high) = (draw.number(V), low + count - 1);
+        let stamp = draw.number(V);
+        let high = low + count - 1;
         let row = |g| [Some(g), Some(g % 2), Some(g), Some(g % 5), None, Some(stamp), None, None];
         let sql = format!(
             "(k, j, a, b, v) SELECT g, g % 2, g, g % 5, {stamp} FROM generate_series({low}, {high}) g"
@@ -101,7 +102,8 @@ impl NewRows {
             for row in self.complete(model, table) {
                 model.check_values(table, &row);
                 let rules = &model.tables[table].rules;
-                let conflicts = |own| rules.keys().any(|key| key.conflicts(&own, &row));
+                let conflicts =
+                    |existing_row| rules.keys().any(|key| key.conflicts(&existing_row, &row));
                 if !skips || !model.rows(table).chain(added.iter().copied()).any(conflicts) {
                     added.push(row);
                 }
@@ -130,30 +132,35 @@ pub(super) fn load(draw: &mut Drawing<'_>, low: i32, count: i32, skips: bool) ->
 
 /// Inserts the first keys that are in use.
 pub(super) fn fill(draw: &mut Drawing<'_>) -> Sentence {
-    let (count, skips) =
-        (draw.design.width - draw.below(draw.design.width / 2), draw.rng.chance(0.6));
+    let count = draw.design.width - draw.below(draw.design.width / 2);
+    let skips = draw.rng.chance(0.6);
     load(draw, draw.low, count, skips)
 }
 
 /// Inserts many rows: among the keys that are in use, or just behind them.
 pub(super) fn flood(draw: &mut Drawing<'_>) -> Sentence {
-    let (count, skips) = (one_of(draw.rng, &[20, 20, 60, 300]), draw.rng.chance(0.4));
+    let count = one_of(draw.rng, &[20, 20, 60, 300]);
+    let skips = draw.rng.chance(0.4);
     load(draw, draw.low + if skips { 0 } else { draw.design.width + 8 }, count, skips)
 }
 
 fn upsert(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), key) = (draw.target(), draw.table_design().key);
+    let (table, name) = draw.target();
+    let key = draw.table_design().key;
     if key.is_empty() {
         return insert(draw);
     }
-    let (new, (set, assign)) = (NewRows::draw(draw, 3), draw.assignments());
+    let new = NewRows::draw(draw, 3);
+    let (set, assign) = draw.assignments();
     let sql =
         format!("INSERT INTO {name} {} ON CONFLICT ({}) DO UPDATE SET {set}", new.sql, names(key));
     writing(table, sql, returning(draw), move |model| {
         let rows = new.complete(model, table);
         let edit = |row: Tuple| {
             model.check_values(table, &row);
-            let old = model.rows(table).find(|own| key.iter().all(|at| own[*at] == row[*at]));
+            let old = model
+                .rows(table)
+                .find(|stored_row| key.iter().all(|at| stored_row[*at] == row[*at]));
             (old, Some(old.as_ref().map_or(row, &assign)))
         };
         rows.into_iter().map(edit).collect()
@@ -161,8 +168,10 @@ fn upsert(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn merge(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), new) = (draw.target(), NewRows::draw(draw, 1));
-    let ((set, assign), key) = (draw.assignments(), new.rows[0][K]);
+    let (table, name) = draw.target();
+    let new = NewRows::draw(draw, 1);
+    let (set, assign) = draw.assignments();
+    let key = new.rows[0][K];
     let sql = format!(
         "MERGE INTO {name} USING (VALUES ({})) s (n) ON k = n WHEN MATCHED AND b < 3 THEN DELETE \
          WHEN MATCHED THEN UPDATE SET {set} WHEN NOT MATCHED THEN INSERT {}",
@@ -178,11 +187,13 @@ fn merge(draw: &mut Drawing<'_>) -> Sentence {
 
 /// INSERT with a query, which may read the same table.
 fn copy_rows(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (source, source_name)) = (draw.target(), draw.any_table());
+    let (table, name) = draw.target();
+    let (source, source_name) = draw.any_table();
     if draw.table_design().key.is_empty() {
         return delete(draw); // the table would grow exponentially
     }
-    let ((condition, holds), shift) = (draw.victims(), draw.below(3));
+    let (condition, holds) = draw.victims();
+    let shift = draw.below(3);
     let sql = format!(
         "INSERT INTO {name} ({}) SELECT k::int + {shift}, j, NULL, b, r, v, body FROM {source_name} WHERE {condition}",
         names(COLUMNS)
@@ -213,14 +224,17 @@ pub(super) fn update_with(
 }
 
 fn update(draw: &mut Drawing<'_>) -> Sentence {
-    let (assignments, condition) = (draw.assignments(), draw.victims());
+    let assignments = draw.assignments();
+    let condition = draw.victims();
     update_with(draw, assignments, condition)
 }
 
 /// Moves rows to other keys. In a referenced table the old and new keys are disjoint, because the result of a cascade
 /// would otherwise depend on the order of the rows.
 fn change_keys(draw: &mut Drawing<'_>) -> Sentence {
-    let ((set, stamp), low, count) = (draw.stamp(), draw.number(K), 1 + draw.below(3));
+    let (set, stamp) = draw.stamp();
+    let low = draw.number(K);
+    let count = 1 + draw.below(3);
     let condition =
         if draw.is_keyed || count == 1 { draw.by_key() } else { draw.range(K, low, count) };
     let least = if draw.design.may_be_parent(draw.table) { count } else { 1 };
@@ -231,8 +245,10 @@ fn change_keys(draw: &mut Drawing<'_>) -> Sentence {
 
 /// Writes a value that depends on other rows, so that a write skew remains visible.
 fn update_from_count(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (source, source_name)) = (draw.target(), draw.any_table());
-    let ((counted, counts), (condition, holds)) = (draw.condition(), draw.victims());
+    let (table, name) = draw.target();
+    let (source, source_name) = draw.any_table();
+    let (counted, counts) = draw.condition();
+    let (condition, holds) = draw.victims();
     let (set, stamp) = draw.stamp();
     let sql = format!(
         "UPDATE {name} SET {set}, b = (SELECT count(*) % 8 FROM {source_name} WHERE {counted}) WHERE {condition}"
@@ -245,7 +261,8 @@ fn update_from_count(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 pub(super) fn update_added_column(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (condition, holds)) = (draw.target(), draw.victims());
+    let (table, name) = draw.target();
+    let (condition, holds) = draw.victims();
     let sql = format!("UPDATE {name} SET x = x + 1 WHERE {condition}");
     writing(table, sql, &[K, V, X], move |model| {
         model.fail_if(model.tables[table].rules.added.is_none(), NO_COLUMN);
@@ -255,7 +272,8 @@ pub(super) fn update_added_column(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn delete(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (condition, holds)) = (draw.target(), draw.victims());
+    let (table, name) = draw.target();
+    let (condition, holds) = draw.victims();
     let sql = format!("DELETE FROM {name} WHERE {condition}");
     writing(table, sql, returning(draw), move |model| {
         model.rows(table).filter(&holds).map(|row| (Some(row), None)).collect()

@@ -74,9 +74,11 @@ impl Transcript {
             let expected = model.run(sentence, self.steps.len() == 1);
             let agrees = match received {
                 Received::Rows(rows) => model.errors.is_empty() && *rows == expected,
-                Received::Refusal(state) => {
-                    model.errors.iter().chain(&model.risks).any(|own| own == state)
-                }
+                Received::Refusal(state) => model
+                    .errors
+                    .iter()
+                    .chain(&model.risks)
+                    .any(|expected_state| expected_state == state),
                 Received::Nothing => model.errors.is_empty(),
             };
             if !agrees {
@@ -94,8 +96,8 @@ impl Transcript {
         match self.guarantee {
             Guarantee::EachQuery => steps.map(|step| with(vec![step])).collect(),
             Guarantee::Keyed if self.writes() => {
-                let counts = |(own, received): &(Sentence, Received)| {
-                    has_rows(received) || matches!(own.verb, Verb::Begin | Verb::Commit)
+                let counts = |(sentence, received): &(Sentence, Received)| {
+                    has_rows(received) || matches!(sentence.verb, Verb::Begin | Verb::Commit)
                 };
                 vec![with(steps.filter(counts).collect())]
             }
@@ -115,14 +117,16 @@ fn only_reads(sentence: &Sentence) -> bool {
 
 /// Removes savepoints, and what ROLLBACK TO has undone. The queries before the first undone change remain.
 fn without_undone(steps: impl Iterator<Item = (Sentence, Received)>) -> Vec<(Sentence, Received)> {
-    let (mut kept, mut savepoints) = (Vec::<(Sentence, Received)>::new(), Vec::new());
+    let mut kept = Vec::<(Sentence, Received)>::new();
+    let mut savepoints = Vec::new();
     for step in steps {
         match step.0.verb {
             Verb::Savepoint => savepoints.push(kept.len()),
             Verb::Release => drop(savepoints.pop()),
             Verb::RollBackTo => {
                 let start = savepoints[savepoints.len() - 1];
-                let reads = kept[start..].iter().take_while(|own| only_reads(&own.0)).count();
+                let reads =
+                    kept[start..].iter().take_while(|kept_step| only_reads(&kept_step.0)).count();
                 kept.truncate(start + reads);
             }
             _ => kept.push(step),
@@ -149,23 +153,27 @@ impl fmt::Display for Divergence<'_> {
             let rows = one.rows.iter().filter(|row| !other.rows.contains(row));
             format!("{} rows with {}", one.count, brief(Vec::from_iter(rows.take(5))))
         };
-        let (found, expected) = (only(found, expected), only(expected, found));
-        write!(f, "{found}, but the model has {expected} and the errors {errors:?}")
+        let surplus = only(found, expected);
+        let missing = only(expected, found);
+        write!(f, "{surplus}, but the model has {missing} and the errors {errors:?}")
     }
 }
 
 /// Returns the claims of a history, ordered by their start.
 pub(super) fn claims(history: &[Transcript]) -> Vec<Transcript> {
-    let writers = Vec::from_iter(history.iter().filter(|own| own.writes()));
+    let writers = Vec::from_iter(history.iter().filter(|transcript| transcript.writes()));
     let mut all = Vec::new();
-    for own in history {
-        match writers.iter().any(|other| !std::ptr::eq(own, *other) && own.overlaps(other)) {
-            true => all.extend(own.guaranteed()),
-            false => all.push(own.clone()),
+    for transcript in history {
+        match writers
+            .iter()
+            .any(|other| !std::ptr::eq(transcript, *other) && transcript.overlaps(other))
+        {
+            true => all.extend(transcript.guaranteed()),
+            false => all.push(transcript.clone()),
         }
     }
-    all.retain(|own| own.outcome != TxnOutcome::Unknown || own.writes());
-    all.sort_by_key(|own| own.span.began);
+    all.retain(|claim| claim.outcome != TxnOutcome::Unknown || claim.writes());
+    all.sort_by_key(|claim| claim.span.began);
     all
 }
 

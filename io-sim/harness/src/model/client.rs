@@ -48,7 +48,7 @@ impl Running {
     }
 
     fn has_savepoint(&self) -> bool {
-        let count = |verb| self.transcript.steps.iter().filter(|own| own.0.verb == verb).count();
+        let count = |verb| self.transcript.steps.iter().filter(|step| step.0.verb == verb).count();
         count(Verb::Release) < count(Verb::Savepoint)
     }
 }
@@ -80,7 +80,8 @@ impl ModelClient {
             (_, None) => 100_000,
             (_, Some(_)) => one_of(&mut rng, &[2_000, 10_000, 40_000]),
         };
-        let (realm, setting) = (Rc::clone(realm), setting.clone());
+        let realm = Rc::clone(realm);
+        let setting = setting.clone();
         Self {
             number,
             realm,
@@ -103,14 +104,15 @@ impl ModelClient {
             let time = one_of(&mut self.rng, &[0, 20, 50, 300]);
             return Next::Query(format!("SET lock_timeout = {time}"));
         }
-        if let Some(time) = self.setting.rhythm.as_ref().and_then(|own| own.admit(now)) {
+        if let Some(time) = self.setting.rhythm.as_ref().and_then(|rhythm| rhythm.admit(now)) {
             return Next::Sleep(time);
         }
         let mut agenda = match &self.duties {
             Some(duties) => duties[0].clone().without_timeout(),
             None => self.realm.borrow_mut().draw(*self.setting.healed.borrow()),
         };
-        let (guarantee, mut snapshot) = (agenda.guarantee, None);
+        let guarantee = agenda.guarantee;
+        let mut snapshot = None;
         if guarantee == Guarantee::Earlier
             && let Some((name, span)) = self.rng.pick(&self.realm.borrow().snapshots)
         {
@@ -191,7 +193,8 @@ impl ModelClient {
         error: &SqlError,
         in_block: bool,
     ) -> Next {
-        let (state, verb) = (error.state.as_str(), running.current().verb);
+        let state = error.state.as_str();
+        let verb = running.current().verb;
         *self.setting.history.borrow_mut().errors.entry(state.to_owned()).or_default() += 1;
         let what = format!("{}: {:.400}", error.message, running.current().sql);
         if is_refusal(state, verb) {

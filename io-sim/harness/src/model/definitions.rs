@@ -61,7 +61,7 @@ fn defining(
 ) -> Sentence {
     let (table, name) = draw.target();
     Sentence::new(Verb::Define, sql.replace('$', name), move |model| {
-        if (0..model.tables.len()).any(|own| model.dangles(own)) {
+        if (0..model.tables.len()).any(|table| model.dangles(table)) {
             model.risks.push(DANGLING);
         }
         change(model, table);
@@ -71,7 +71,8 @@ fn defining(
 }
 
 fn index(draw: &mut Drawing<'_>) -> Sentence {
-    let (number, keys) = (draw.below(2), one_of(draw.rng, &INDEXES));
+    let number = draw.below(2);
+    let keys = one_of(draw.rng, &INDEXES);
     let sql = format!("DROP INDEX IF EXISTS $_i{number}; CREATE INDEX $_i{number} ON $ {keys}");
     defining(draw, &sql, |_, _| {})
 }
@@ -136,7 +137,7 @@ fn default(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn link(draw: &mut Drawing<'_>) -> Sentence {
-    let parents = Vec::from_iter((0..draw.table).filter(|own| draw.design.may_be_parent(*own)));
+    let parents = Vec::from_iter((0..draw.table).filter(|table| draw.design.may_be_parent(*table)));
     let Some(parent) = draw.rng.pick(&parents).copied() else { return index(draw) };
     let actions = ["CASCADE", "CASCADE", "SET NULL", "NO ACTION", "RESTRICT"];
     let [on_delete, on_update] = [(); 2].map(|()| one_of(draw.rng, &actions));

@@ -50,7 +50,8 @@ fn subset<T: Copy>(rng: &mut Rng, weighted: &[(usize, T)]) -> Vec<T> {
 impl RealmDesign {
     /// Draws a design.
     pub(super) fn draw(rng: &mut Rng, name: &str, is_archive: bool) -> Self {
-        let (width, is_weak) = (one_of(rng, &[4, 10, 10, 40]), !is_archive && rng.chance(0.2));
+        let width = one_of(rng, &[4, 10, 10, 40]);
+        let is_weak = !is_archive && rng.chance(0.2);
         let count = rng.between(1, 3);
         let table = |number| {
             let hash = [0, 1].map(|rest| format!("FOR VALUES WITH (MODULUS 2, REMAINDER {rest})"));
@@ -83,12 +84,13 @@ impl RealmDesign {
 
     /// Draws the statements that create and fill the tables. Also returns their result.
     pub(super) fn create(&self, rng: &mut Rng) -> (String, Tables) {
-        let (mut sql, mut model) = (String::new(), Interpreter::default());
-        for (table, own) in self.tables.iter().enumerate() {
-            sql += &definitions::create_table(own, self.key_type);
+        let mut sql = String::new();
+        let mut model = Interpreter::default();
+        for (table, table_design) in self.tables.iter().enumerate() {
+            sql += &definitions::create_table(table_design, self.key_type);
             model.tables.push(Rc::default());
-            let key = Uniqueness { columns: own.key.to_vec(), below: None };
-            model.rules(table).key = (!own.key.is_empty()).then_some(key);
+            let key = Uniqueness { columns: table_design.key.to_vec(), below: None };
+            model.rules(table).key = (!table_design.key.is_empty()).then_some(key);
         }
         for table in 0..self.tables.len() {
             for (probability, production) in definitions::AT_START {

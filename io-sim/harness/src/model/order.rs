@@ -80,9 +80,9 @@ impl Prefix {
         let stuck = &claims[self.ready[0]];
         let wrong = stuck.replay(&self.tables).err().map(|wrong| wrong.to_string());
         let mut text = format!("no order explains {}\n  {stuck}", wrong.unwrap_or_default());
-        let is_other = |own: &&Transcript| own.writes() && !std::ptr::eq(*own, stuck);
+        let is_other = |claim: &&Transcript| claim.writes() && !std::ptr::eq(*claim, stuck);
         let mut others = Vec::from_iter(claims[..self.later].iter().filter(is_other));
-        others.sort_by_key(|own| own.span.ended);
+        others.sort_by_key(|claim| claim.span.ended);
         for other in others.iter().rev().take(8) {
             text +=
                 &format!("\n  {} {other}", if other.overlaps(stuck) { "beside" } else { "after" });
@@ -94,10 +94,12 @@ impl Prefix {
 /// Returns `true` if an order exists, and `false` if the search has reached its limit. Fails if no order exists.
 pub(super) fn search(first: &Tables, claims: &[Transcript]) -> Result<bool, String> {
     let start = Prefix { tables: first.clone(), ready: Vec::new(), later: 0 };
-    let (mut longest, mut next) = (Rc::new(start.clone().advance(claims)), Some(start));
-    let (mut visited, mut untried) = (BTreeSet::new(), Vec::new());
+    let mut longest = Rc::new(start.clone().advance(claims));
+    let mut next = Some(start);
+    let mut visited = BTreeSet::new();
+    let mut untried = Vec::new();
     for _ in 0..CHOICES_MAX {
-        if let Some(prefix) = next.filter(|own| visited.insert(digest(own))) {
+        if let Some(prefix) = next.filter(|prefix| visited.insert(digest(prefix))) {
             let prefix = Rc::new(prefix.advance(claims));
             if prefix.horizon(claims) == Mono::MAX {
                 return Ok(true);

@@ -52,13 +52,15 @@ pub(super) fn locking(draw: &mut Drawing<'_>) -> Sentence {
 
 /// ORDER BY with LIMIT. If rows can have the same rank, it returns only the columns of the order.
 fn ordered(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), key, (condition, holds)) =
-        (draw.target(), draw.table_design().key, draw.condition());
+    let (table, name) = draw.target();
+    let key = draw.table_design().key;
+    let (condition, holds) = draw.condition();
     let order = one_of(draw.rng, &[key, key, &[A], &[B, A], &[R], &[A, K, J]]);
     let order = if order.is_empty() { &[K] } else { order };
     let is_total = !key.is_empty() && key.iter().all(|column| order.contains(column));
     let columns = if is_total { COLUMNS } else { order };
-    let (limit, offset) = (one_of(draw.rng, &[1, 2, 5, 30]), one_of(draw.rng, &[0, 0, 0, 2]));
+    let limit = one_of(draw.rng, &[1, 2, 5, 30]);
+    let offset = one_of(draw.rng, &[0, 0, 0, 2]);
     let direction = one_of(draw.rng, &["ASC", "DESC"]);
     let sql = format!(
         "SELECT {} FROM {name} WHERE {condition} ORDER BY {} LIMIT {limit} OFFSET {offset}",
@@ -80,7 +82,8 @@ fn ordered(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn aggregated(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (condition, holds)) = (draw.target(), draw.condition());
+    let (table, name) = draw.target();
+    let (condition, holds) = draw.condition();
     let is_grouped = draw.rng.chance(0.4);
     let sql = format!(
         "SELECT count(*), sum(v % 1000), min(a), max(k) FROM {name} WHERE {condition}{}",
@@ -93,7 +96,7 @@ fn aggregated(draw: &mut Drawing<'_>) -> Sentence {
         }
         let aggregates = |rows: &Vec<Tuple>| {
             let values = |column: usize| rows.iter().filter_map(move |row| row[column]);
-            let sum = values(V).map(|own| own % 1000).reduce(|sum, own| sum + own);
+            let sum = values(V).map(|value| value % 1000).reduce(|sum, value| sum + value);
             vec![Some(rows.len() as i32), sum, values(A).min(), values(K).max()]
         };
         groups.values().map(aggregates).collect()
@@ -108,8 +111,10 @@ fn are_equal(one: Number, other: Number) -> bool {
 }
 
 fn joined(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (other, other_name)) = (draw.target(), draw.any_table());
-    let ((condition, holds), (left, right)) = (draw.condition(), one_of(draw.rng, &JOINED));
+    let (table, name) = draw.target();
+    let (other, other_name) = draw.any_table();
+    let (condition, holds) = draw.condition();
+    let (left, right) = one_of(draw.rng, &JOINED);
     let kind = one_of(draw.rng, &["INNER", "LEFT"]);
     let sql = format!(
         "SELECT s.k, s.v, o.v FROM (SELECT * FROM {name} WHERE {condition}) s {kind} JOIN {other_name} o ON s.{} = o.{}",
@@ -117,8 +122,8 @@ fn joined(draw: &mut Drawing<'_>) -> Sentence {
     );
     Sentence::new(Verb::Read, sql, move |model| {
         let pairs = |row: Tuple| {
-            let partners = model.rows(other).filter(|own| are_equal(row[left], own[right]));
-            let mut values = Vec::from_iter(partners.map(|own| own[V]));
+            let partners = model.rows(other).filter(|partner| are_equal(row[left], partner[right]));
+            let mut values = Vec::from_iter(partners.map(|partner| partner[V]));
             if values.is_empty() && kind == "LEFT" {
                 values.push(None);
             }
@@ -129,15 +134,18 @@ fn joined(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn semi_joined(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), (other, other_name)) = (draw.target(), draw.any_table());
-    let ((condition, holds), (left, right)) = (draw.condition(), one_of(draw.rng, &JOINED));
+    let (table, name) = draw.target();
+    let (other, other_name) = draw.any_table();
+    let (condition, holds) = draw.condition();
+    let (left, right) = one_of(draw.rng, &JOINED);
     let test = one_of(draw.rng, &["EXISTS", "NOT EXISTS"]);
     let sql = format!(
         "SELECT k, v FROM {name} s WHERE {condition} AND {test} (SELECT FROM {other_name} o WHERE s.{} = o.{})",
         NAMES[left], NAMES[right]
     );
     Sentence::new(Verb::Read, sql, move |model| {
-        let exists = |row: &Tuple| model.rows(other).any(|own| are_equal(row[left], own[right]));
+        let exists =
+            |row: &Tuple| model.rows(other).any(|partner| are_equal(row[left], partner[right]));
         let rows = model.rows(table).filter(|row| holds(row) && exists(row) == (test == "EXISTS"));
         rows.map(|row| vec![row[K], row[V]]).collect()
     })

@@ -100,9 +100,10 @@ impl Realm {
             self.is_undecided = !search(&self.first, &claims(&self.history))?;
             return Ok(());
         }
-        let committed = self.history.iter().filter(|own| own.outcome == TxnOutcome::Committed);
-        let mut audits = committed.filter(|own| own.guarantee == Guarantee::Audit);
-        audits.try_for_each(|own| check_audit(&self.first, own))
+        let committed =
+            self.history.iter().filter(|transcript| transcript.outcome == TxnOutcome::Committed);
+        let mut audits = committed.filter(|transcript| transcript.guarantee == Guarantee::Audit);
+        audits.try_for_each(|audit| check_audit(&self.first, audit))
     }
 }
 
@@ -126,7 +127,7 @@ pub(crate) fn create(
     };
     [Extra::Model, Extra::Archive]
         .into_iter()
-        .filter(|own| extras.contains(own))
+        .filter(|extra| extras.contains(extra))
         .map(create)
         .collect()
 }

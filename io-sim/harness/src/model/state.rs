@@ -247,12 +247,13 @@ impl Interpreter {
 
     /// Returns the tables that refer to this one.
     pub(super) fn children(&self, table: usize) -> Vec<(usize, ParentLink)> {
-        let links = (0..).zip(&self.tables).filter_map(|(at, own)| Some((at, own.rules.link?)));
+        let links = (0..).zip(&self.tables).filter_map(|(at, child)| Some((at, child.rules.link?)));
         links.filter(|(_, link)| link.parent == table).collect()
     }
 
     fn follow(&mut self, child: usize, link: ParentLink, of_parent: &[Edit]) {
-        let (mut edits, mut is_restricted) = (Vec::new(), false);
+        let mut edits = Vec::new();
+        let mut is_restricted = false;
         for (old, new) in of_parent {
             let [old, new] = [old, new].map(|row| row.and_then(|row| row[K]));
             if old.is_none() || old == new {
@@ -277,16 +278,20 @@ impl Interpreter {
     }
 
     fn check_key(&mut self, table: usize, key: &Uniqueness, row: &Tuple) {
-        let count = self.tables[table].rows.iter().filter(|own| key.conflicts(own, row)).count();
+        let count = self.tables[table]
+            .rows
+            .iter()
+            .filter(|stored_row| key.conflicts(stored_row, row))
+            .count();
         self.fail_if(1 < count, DUPLICATE);
     }
 
     /// Checks all constraints of a table except its foreign key.
     pub(super) fn check_table(&mut self, table: usize) {
-        let own = Rc::clone(&self.tables[table]);
-        for row in &own.rows {
+        let stored_table = Rc::clone(&self.tables[table]);
+        for row in &stored_table.rows {
             self.check_values(table, row);
-            own.rules.keys().for_each(|key| self.check_key(table, key, row));
+            stored_table.rules.keys().for_each(|key| self.check_key(table, key, row));
         }
     }
 

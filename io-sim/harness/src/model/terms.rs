@@ -40,8 +40,8 @@ fn repetitions(number: i32) -> usize {
 /// Returns the number that a text of the server represents. A damaged text gives one that the model never has.
 pub(super) fn decode(text: &str) -> i32 {
     let number = text.split(':').next().and_then(|first| first.parse().ok());
-    let is_whole = |own: &i32| text == format!("{own}:").repeat(repetitions(*own));
-    number.filter(|own| !text.contains(':') || is_whole(own)).unwrap_or(i32::MIN)
+    let is_whole = |number: &i32| text == format!("{number}:").repeat(repetitions(*number));
+    number.filter(|number| !text.contains(':') || is_whole(number)).unwrap_or(i32::MIN)
 }
 
 /// The state with which the statements of a transaction are drawn.
@@ -123,12 +123,12 @@ impl<'a> Drawing<'a> {
     }
 
     pub(super) fn among(&self, column: usize, numbers: Vec<i32>) -> Phrase<bool> {
-        let texts = list(numbers.iter().map(|own| self.literal(column, Some(*own))));
+        let texts = list(numbers.iter().map(|number| self.literal(column, Some(*number))));
         let sql = match numbers.len() {
             1 => format!("{} = {texts}", NAMES[column]),
             _ => format!("{} IN ({texts})", NAMES[column]),
         };
-        (sql, Box::new(move |row| row[column].is_some_and(|own| numbers.contains(&own))))
+        (sql, Box::new(move |row| row[column].is_some_and(|value| numbers.contains(&value))))
     }
 
     fn points(&mut self, column: usize, count: usize) -> Phrase<bool> {
@@ -159,7 +159,8 @@ impl<'a> Drawing<'a> {
             4..6 => self.points(column, 1),
             6..8 => self.points(column, 3),
             8..12 => {
-                let (low, count) = (self.number(column) - 1, 1 + self.below(self.design.width));
+                let low = self.number(column) - 1;
+                let count = 1 + self.below(self.design.width);
                 self.range(column, low, count)
             }
             12 => {
@@ -167,7 +168,8 @@ impl<'a> Drawing<'a> {
             }
             13 => both(self.condition(), self.points(B, 3)),
             14 => {
-                let ((left, one), (right, other)) = (self.condition(), self.condition());
+                let (left, one) = self.condition();
+                let (right, other) = self.condition();
                 (format!("({left} OR {right})"), Box::new(move |row| one(row) || other(row)))
             }
             _ => everything(),
@@ -194,8 +196,10 @@ impl<'a> Drawing<'a> {
 
     /// Draws assignments that keep the primary key.
     pub(super) fn assignments(&mut self) -> Phrase<Tuple> {
-        let ((sql, stamp), column) = (self.stamp(), one_of(self.rng, &[A, B, B, R, BODY, V]));
-        let (name, value) = (NAMES[column], self.value(column));
+        let (sql, stamp) = self.stamp();
+        let column = one_of(self.rng, &[A, B, B, R, BODY, V]);
+        let name = NAMES[column];
+        let value = self.value(column);
         match column {
             V => (sql, stamp),
             A | B if self.rng.chance(0.4) => (

@@ -146,8 +146,9 @@ fn foreign_keys_have_their_actions() {
 #[test]
 fn an_audit_needs_valid_rows_that_explain_its_queries() {
     let passes = |rows: &[Tuple], value| {
-        let all =
-            Sentence::new(Verb::Read, String::new(), |own| own.rows(0).map(Vec::from).collect());
+        let all = Sentence::new(Verb::Read, String::new(), |model| {
+            model.rows(0).map(Vec::from).collect()
+        });
         let found = Received::Rows(rows.iter().map(Vec::from).collect());
         check_audit(&first(), &ok(1, 2, &[plain(Verb::Begin), (all, found), read(7, value)]))
             .is_ok()

@@ -85,9 +85,10 @@ fn block(draw: &mut Drawing<'_>, modes: &str, guarantee: Guarantee, body: Vec<Se
     if draw.rng.chance(0.25) {
         begin += &format!("; SET LOCAL {}", one_of(draw.rng, &SETTINGS));
     }
-    let has = |verb| body.iter().any(|own| own.verb == verb);
+    let has = |verb| body.iter().any(|sentence| sentence.verb == verb);
     let end = if has(Verb::Write) && !has(Verb::Define) { "COMMIT" } else { "END" };
-    let (begin, end) = (Sentence::plain(Verb::Begin, begin), Sentence::plain(Verb::Commit, end));
+    let begin = Sentence::plain(Verb::Begin, begin);
+    let end = Sentence::plain(Verb::Commit, end);
     Agenda { sentences: [vec![begin], body, vec![end]].concat(), guarantee, pause: None }
 }
 
@@ -168,7 +169,8 @@ fn keyed(draw: &mut Drawing<'_>) -> Agenda {
 }
 
 fn reading(draw: &mut Drawing<'_>) -> Agenda {
-    let (level, access) = (one_of(draw.rng, &LEVELS), one_of(draw.rng, &["", " READ ONLY"]));
+    let level = one_of(draw.rng, &LEVELS);
+    let access = one_of(draw.rng, &["", " READ ONLY"]);
     let guarantee = if level == LEVELS[2] { Guarantee::EachQuery } else { Guarantee::Serial };
     let body = (0..2 + draw.below(2)).map(|_| query(draw)).collect();
     block(draw, &format!("{level}{access}"), guarantee, body)
@@ -217,7 +219,9 @@ fn lasting(draw: &mut Drawing<'_>) -> Agenda {
 
 /// Reads all tables in one snapshot: first whole, and then by keys and in the ranges of indexes.
 pub(super) fn audit(draw: &mut Drawing<'_>) -> Agenda {
-    let (mut body, mut others, count) = (Vec::new(), Vec::new(), draw.used_keys());
+    let mut body = Vec::new();
+    let mut others = Vec::new();
+    let count = draw.used_keys();
     for table in 0..draw.design.tables.len() {
         draw.table = table;
         body.push(queries::select(draw, COLUMNS, everything()));

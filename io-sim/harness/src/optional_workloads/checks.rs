@@ -157,8 +157,8 @@ fn check_routines(judge: &Judge, world: &mut World, history: &History) -> Result
     for (id, fate) in &history.receipts {
         let count = counts.get(id).copied().unwrap_or(0);
         let what = || format!("receipt {id} is {fate:?} and has {count} rows");
-        let (min, max) =
-            (i64::from(*fate == TxnOutcome::Committed), i64::from(*fate != TxnOutcome::Aborted));
+        let min = i64::from(*fate == TxnOutcome::Committed);
+        let max = i64::from(*fate != TxnOutcome::Aborted);
         judge.admit(min <= count, Checker::AcknowledgedWrites, what)?;
         judge.admit(count <= max, Checker::OnlyCommittedWrites, what)?;
     }

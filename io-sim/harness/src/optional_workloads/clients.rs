@@ -161,7 +161,8 @@ impl Extra {
 
     /// Creates the workload's clients.
     pub fn clients(self, setting: &Setting) -> Vec<Box<dyn ClientScript>> {
-        let (first, stop) = (self.first_client(), &setting.stop);
+        let first = self.first_client();
+        let stop = &setting.stop;
         match self {
             Self::Schema => setting.schema_clients::<Builder>(first, schema::TABLES),
             Self::Online => setting.schema_clients::<schema::OnlineBuilder>(first, schema::ONLINE),
@@ -181,7 +182,8 @@ impl Extra {
             }
             Self::Spills => setting.clients::<BulkClient>(first, 3),
             Self::TwoPhase => {
-                let (history, stop) = (Rc::clone(&setting.history), Rc::clone(stop));
+                let history = Rc::clone(&setting.history);
+                let stop = Rc::clone(stop);
                 vec![Box::new(TwoPhaseRecoveryClient { history, stop, rounds_left: 40 })]
             }
             Self::Roles => setting.clients::<RolesClient>(first, 3),

@@ -99,6 +99,7 @@ pub struct AnalyticsClient {
 
 impl Work for AnalyticsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
+        // Draw the parts of a transaction: an audit, a transfer between two rows, and a load.
         let audit = audits()[[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9, 10, 11, 12, 13]
             [rng.below(20) as usize]]
             .clone();
@@ -108,12 +109,15 @@ impl Work for AnalyticsClient {
                 rng.between(1, ROWS)
             )
         });
-        let (first, batch) = (rng.below(4 * LOADED * (self.loads + 2)), rng.below(1 << 60));
+        let first = rng.below(4 * LOADED * (self.loads + 2));
+        let batch = rng.below(1 << 60);
         let load = |sign| {
             format!(
                 "INSERT INTO loads SELECT {first} + g, {sign}{batch}, repeat('x', 100) FROM generate_series(1, {LOADED}) g"
             )
         };
+
+        // Combine them to one kind of transaction.
         self.statements = match rng.below(25) {
             0..=2 => {
                 self.loads += 1;
@@ -169,8 +173,8 @@ impl Work for AnalyticsClient {
 
 /// Draws small limits. Beside large tables the blocks and budgets are larger, so that the run stays short.
 pub fn configure(seed: u64, has_large_tables: bool, config: &mut CoreConfig) {
-    let (mut rng, factor) =
-        (Rng::stream(seed, "analytic limits"), if has_large_tables { 200 } else { 1 });
+    let mut rng = Rng::stream(seed, "analytic limits");
+    let factor = if has_large_tables { 200 } else { 1 };
     let mut draw = |choices: [usize; 3]| choices[rng.below(3) as usize];
     config.spill_bytes = draw([600, 1_000, 1_500]);
     config.tuning.sql.analytic = AnalyticSettings {

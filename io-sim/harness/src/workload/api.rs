@@ -90,8 +90,8 @@ impl OverApi {
         client: usize,
         script: Box<dyn ClientScript>,
     ) -> Box<dyn CallerScript> {
-        let (history, rng) =
-            (Rc::clone(&setting.history), Rng::stream(setting.seed, &format!("caller {client}")));
+        let history = Rc::clone(&setting.history);
+        let rng = Rng::stream(setting.seed, &format!("caller {client}"));
         let (node, transaction, sql, commits_failure, rows, pieces, is_cut, export) =
             Default::default();
         Box::new(Self {
@@ -163,7 +163,8 @@ impl OverApi {
         let row = |amount: i32| match format {
             RowFormat::Csv => format!("{id},{amount}\n").into_bytes(),
             RowFormat::Binary => {
-                let (id_length, four) = ((id.len() as i32).to_be_bytes(), 4i32.to_be_bytes());
+                let id_length = (id.len() as i32).to_be_bytes();
+                let four = 4i32.to_be_bytes();
                 [&[0u8, 2][..], &id_length, id.as_bytes(), &four, &amount.to_be_bytes()].concat()
             }
         };
@@ -216,6 +217,8 @@ impl CallerScript for OverApi {
         if matches!(self.sql.as_str(), "COMMIT" | "ROLLBACK") {
             self.transaction.clear();
         }
+
+        // Convert the answer to an outcome for the script. An open cursor is first fetched to its end.
         let outcome = match answer {
             None => Outcome::Connected,
             Some(Err(error)) => self.failed(error),
@@ -241,6 +244,8 @@ impl CallerScript for OverApi {
                 }
             }
         };
+
+        // Convert the script's next step to a call. Outside of a transaction, any node can get it.
         match self.script.next(now, outcome) {
             Next::Query(sql) => {
                 if self.transaction.is_empty() {

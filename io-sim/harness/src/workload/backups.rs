@@ -89,7 +89,8 @@ impl BackupsClient {
         cluster.config.initial_shard_count = 3;
         let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
         world.init();
-        let (mut queries, mut rows) = (vec!["BEGIN".to_owned()], self.rows.iter());
+        let mut queries = vec!["BEGIN".to_owned()];
+        let mut rows = self.rows.iter();
         while rows.len() != 0 {
             let mut block = BlockWriter::default();
             while block.0.len() < IMPORT_BYTES

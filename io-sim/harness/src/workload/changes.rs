@@ -50,8 +50,11 @@ pub fn transaction(rng: &mut Rng) -> Vec<String> {
 }
 
 fn change(rng: &mut Rng) -> String {
-    let (first, last, word) = (rng.below(30), rng.below(4), rng.below(1 << 60));
-    let (last, pad) = (first + last, if rng.chance(0.1) { 9_000 } else { 1 });
+    let first = rng.below(30);
+    let last = rng.below(4);
+    let word = rng.below(1 << 60);
+    let last = first + last;
+    let pad = if rng.chance(0.1) { 9_000 } else { 1 };
     match rng.below(4) {
         0 => format!("DELETE FROM feed WHERE id BETWEEN {first} AND {last}"),
         _ => format!(

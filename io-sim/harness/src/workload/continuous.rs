@@ -90,10 +90,9 @@ impl ContinuousClient {
             }));
         self.reached = Some(at);
         let Some((at, expected)) = self.expected.take() else { return Ok(()) };
-        let (mut state, mut live) = (
-            Vec::from_iter(self.stored.iter().filter(|row| row.committed <= at).cloned()),
-            LiveRows::default(),
-        );
+        let mut state =
+            Vec::from_iter(self.stored.iter().filter(|row| row.committed <= at).cloned());
+        let mut live = LiveRows::default();
         DatedRow::keep_newest(&mut state);
         let state = BTreeSet::from_iter(
             state
@@ -123,8 +122,9 @@ impl ContinuousClient {
             Step::Snapshot => {
                 let at = rows[0][0]
                     .as_ref()
-                    .and_then(|own| u64::from_str_radix(own, 16).ok())
+                    .and_then(|snapshot| u64::from_str_radix(snapshot, 16).ok())
                     .expect("a snapshot is a number");
+                // The first backup is a full one. A later full one is sometimes taken for the comparison.
                 let compares = self.expected.is_none()
                     && (*self.setting.healed.borrow() || self.rng.chance(0.1));
                 let is_full = self.reached.is_none() || compares;

@@ -93,7 +93,8 @@ impl Work for HeavyComputeClient {
                 (query.to_owned(), (rows * rows).to_string())
             }
             2 => {
-                let (count, last) = (count.max(1_000), count.max(1_000) - 1);
+                let last = count.max(1_000) - 1;
+                let count = count.max(1_000);
                 let order = "ORDER BY n % 1000 DESC, n DESC";
                 let series = format!("generate_series(1, {count}) AS n");
                 (format!("SELECT n FROM {series} {order} OFFSET {last}"), "1000".to_owned())

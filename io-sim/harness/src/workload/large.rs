@@ -107,7 +107,7 @@ impl Work for LargeClient {
             },
             Task::Write(id, row, _) if fate != TxnOutcome::Aborted => {
                 self.written += row.b;
-                self.row_ids.retain(|own| *own != id);
+                self.row_ids.retain(|row_id| *row_id != id);
                 if fate == TxnOutcome::Committed {
                     self.row_ids.push(id);
                 }

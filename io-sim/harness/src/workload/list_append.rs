@@ -115,7 +115,8 @@ impl ListAppendClient {
 impl Work for ListAppendClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.ops.clear();
-        let (first, keys) = (self.generation * KEYS, self.keys);
+        let first = self.generation * KEYS;
+        let keys = self.keys;
         let draw = |rng: &mut Rng| (first + rng.below(u64::from(keys)) as u32, rng.chance(0.5));
         self.plan = if self.shape == Shape::Random {
             (0..rng.between(1, 4))

@@ -78,7 +78,8 @@ impl Work for AlterSystemClient {
                 "SELECT setting FROM pg_settings WHERE name = '{KEY}' AND source = 'ALTER SYSTEM'"
             )),
             (false, _) => {
-                let (value, least) = (text(rows, 0).parse().unwrap_or(0), self.least);
+                let value = text(rows, 0).parse().unwrap_or(0);
+                let least = self.least;
                 if !(least..=overrides.sent).contains(&value) && !overrides.unknown.contains(&value)
                 {
                     self.wrong = Some(format!("{KEY} is {value} after {least} was acknowledged"));
@@ -124,7 +125,9 @@ impl Work for LineageClient {
                     .to_owned(),
             ),
             1 => {
-                let (column, exists, sources) = (text(rows, 0), text(rows, 1) == "t", text(rows, 2));
+                let column = text(rows, 0);
+                let exists = text(rows, 1) == "t";
+                let sources = text(rows, 2);
                 if sources != if exists { column } else { "" } {
                     self.wrong = Some(format!("the column, its copy and its lineage differ: {rows:?}"));
                 }

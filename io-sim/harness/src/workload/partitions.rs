@@ -50,7 +50,8 @@ pub fn transaction(rng: &mut Rng) -> Vec<String> {
 }
 
 fn statement(rng: &mut Rng) -> String {
-    let (id, depot) = (rng.below(4), rng.below(4));
+    let id = rng.below(4);
+    let depot = rng.below(4);
     match rng.below(10) {
         0..2 => format!("UPDATE parcels SET depot = {depot} WHERE id = {id}"),
         2 => format!("UPDATE parcels SET n = n + 1, body = body_of(n + 1) WHERE depot = {depot}"),

@@ -63,7 +63,8 @@ pub struct ReferencesClient {
 impl ReferencesClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
-        let (statements, found) = (Vec::new(), Rows::new());
+        let statements = Vec::new();
+        let found = Rows::new();
         Self { client: client as u64, count: 0, statements, is_audit: false, found }
     }
 
@@ -74,7 +75,8 @@ impl ReferencesClient {
 
     /// Adds a change that may violate a deferred key, and a repair behind a savepoint. An early check may pass before the repair is undone.
     fn undo_repair(&mut self, rng: &mut Rng) {
-        let (parent, kid) = (rng.below(PARENTS), self.new_row());
+        let parent = rng.below(PARENTS);
+        let kid = self.new_row();
         let repair = match rng.below(2) {
             0 => format!("DELETE FROM kids WHERE id = {kid}"),
             _ => format!(

@@ -62,7 +62,8 @@ impl Work for RolesClient {
     }
 
     fn statement(&mut self, step: usize, rows: &Rows, _: &str) -> Option<String> {
-        let (number, only) = (self.number, |text: &str| *rows == [[Some(text.to_owned())]]);
+        let number = self.number;
+        let only = |text: &str| *rows == [[Some(text.to_owned())]];
         Some(match (self.change, step) {
             (_, 0) if self.is_in_doubt => self.read_row(),
             _ if self.is_in_doubt => {

@@ -159,7 +159,9 @@ impl RoutinesClient {
     }
 
     fn transfer(&mut self, rng: &mut Rng) -> String {
-        let (id, from, n) = (self.id, rng.below(PURSES), rng.between(1, 8));
+        let id = self.id;
+        let from = rng.below(PURSES);
+        let n = rng.between(1, 8);
         let to = (from + 1 + rng.below(PURSES - 1)) % PURSES;
         let call = format!("pay({id}, {from}, {to}, {n})");
         let statement = match rng.below(4) {
@@ -183,7 +185,9 @@ impl RoutinesClient {
     }
 
     fn membership(&self, rng: &mut Rng) -> String {
-        let (id, club, number) = (self.id, rng.below(CLUBS), rng.below(NAMES));
+        let id = self.id;
+        let club = rng.below(CLUBS);
+        let number = rng.below(NAMES);
         let name = format!("'{}{number}'", if rng.chance(0.5) { 'n' } else { 'N' });
         let insert = format!("INSERT INTO members VALUES ({id}, {club}, {name}, true)");
         let upsert = format!("{insert} ON CONFLICT (lower(name)) WHERE active DO");
@@ -211,7 +215,10 @@ impl RoutinesClient {
     fn booking(&self, rng: &mut Rng) -> String {
         const REATTACH: &str = "DO $$ BEGIN ALTER TABLE visits DETACH PARTITION early_visits; \
             ALTER TABLE visits ATTACH PARTITION early_visits FOR VALUES FROM (0) TO (5); END $$";
-        let (id, court, hour, ticket) = (self.id, rng.below(2), rng.below(3), rng.below(8));
+        let id = self.id;
+        let court = rng.below(2);
+        let hour = rng.below(3);
+        let ticket = rng.below(8);
         let hours = format!("'[{hour},{})'", hour + 2);
         match rng.below(25) {
             0 => REATTACH.to_owned(),
@@ -282,7 +289,8 @@ impl Work for RoutinesClient {
 
     /// A club may be missing, bookings may conflict, and MERGE may overdraw a purse. All other violations have a handler.
     fn allows(&self, error: &SqlError) -> bool {
-        let runs = |text| self.statements.get(self.step).is_some_and(|own| own.contains(text));
+        let runs =
+            |text| self.statements.get(self.step).is_some_and(|statement| statement.contains(text));
         (error.state == sqlstate::FOREIGN_KEY_VIOLATION && runs("INTO members"))
             || error
                 .constraint

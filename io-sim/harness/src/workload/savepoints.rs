@@ -67,7 +67,8 @@ impl<W> SavepointsClient<W> {
     }
 
     fn wrong_write(&mut self) -> String {
-        let (table, c) = (TABLES.start, self.rng.below(4));
+        let table = TABLES.start;
+        let c = self.rng.below(4);
         self.count += 1;
         let number = WRONG * self.client + self.count;
         match self.rng.below(5) {
@@ -81,7 +82,8 @@ impl<W> SavepointsClient<W> {
 
     /// Returns statements without an effect. Both savepoints have the same name.
     fn draw_undone(&mut self) -> Vec<String> {
-        let (set, back) = ("SAVEPOINT s".to_owned(), BACK.to_owned());
+        let set = "SAVEPOINT s".to_owned();
+        let back = BACK.to_owned();
         let mut undone = vec![set.clone(), self.wrong_write()];
         if self.rng.chance(0.4) {
             undone.extend([set, self.wrong_write()]);

@@ -54,7 +54,8 @@ pub fn both_ways(table: u32, column: &str) -> [String; 2] {
 /// A description of the differences.
 pub fn compare(read: &[Rows; 2]) -> Result<BTreeMap<u64, Row>, String> {
     let [by_index, by_table] = read;
-    let (rows, others) = (by_id(by_index)?, by_id(by_table)?);
+    let rows = by_id(by_index)?;
+    let others = by_id(by_table)?;
     if rows == others {
         return Ok(rows);
     }
@@ -62,7 +63,8 @@ pub fn compare(read: &[Rows; 2]) -> Result<BTreeMap<u64, Row>, String> {
         let differs = |(id, row): &(&u64, &Row)| those.get(id) != Some(row);
         these.iter().filter(differs).map(|(id, row)| (*id, *row)).collect::<Vec<_>>()
     };
-    let (index, table) = (only(&rows, &others), only(&others, &rows));
+    let index = only(&rows, &others);
+    let table = only(&others, &rows);
     Err(format!("the index shows {index:?}, the table {table:?}"))
 }
 
@@ -210,13 +212,14 @@ impl Work for Writer {
         self.table = pick(&self.tables, rng);
         self.hit = None;
         self.read.clear();
-        let own = self.known_rows.keys().filter(|(table, _)| *table == self.table);
-        let own: Vec<u64> = own.map(|(_, id)| *id).collect();
-        let (choice, by_value) = (rng.unit(), rng.chance(0.5));
+        let table_keys = self.known_rows.keys().filter(|(table, _)| *table == self.table);
+        let own_ids: Vec<u64> = table_keys.map(|(_, id)| *id).collect();
+        let choice = rng.unit();
+        let by_value = rng.chance(0.5);
         let row = Row { b: self.number(), c: rng.below(C_VALUES) };
-        self.task = match rng.pick(&own) {
+        self.task = match rng.pick(&own_ids) {
             _ if choice < 0.3 => Task::Compare(if by_value { "b" } else { "c" }),
-            Some(id) if choice < 0.45 || ROWS_MAX < own.len() => Task::Delete(*id, by_value),
+            Some(id) if choice < 0.45 || ROWS_MAX < own_ids.len() => Task::Delete(*id, by_value),
             Some(id) if choice < 0.7 => Task::Update(*id, by_value, row),
             _ => Task::Insert(self.number(), row),
         };
@@ -287,8 +290,10 @@ pub struct Builder {
 impl Builder {
     /// Adds statements that create or drop an index.
     fn change_index(&mut self, rng: &mut Rng) {
-        let (table, index) = (self.table, rng.below(INDEXES.len() as u64) as usize);
-        let (name, (kind, columns)) = (index_name(table, index), INDEXES[index]);
+        let table = self.table;
+        let index = rng.below(INDEXES.len() as u64) as usize;
+        let name = index_name(table, index);
+        let (kind, columns) = INDEXES[index];
         if rng.chance(0.35) {
             self.statements.push(format!("DROP INDEX {name}"));
             return;
@@ -401,8 +406,10 @@ pub struct OnlineBuilder {
 
 impl Work for OnlineBuilder {
     fn begin(&mut self, rng: &mut Rng) -> bool {
-        let (table, index) = (pick(&ONLINE, rng), rng.below(INDEXES.len() as u64) as usize);
-        let (name, (kind, columns)) = (index_name(table, index), INDEXES[index]);
+        let table = pick(&ONLINE, rng);
+        let index = rng.below(INDEXES.len() as u64) as usize;
+        let name = index_name(table, index);
+        let (kind, columns) = INDEXES[index];
         self.statement = match rng.below(24) {
             20 => format!(
                 "ALTER TABLE small{table} DROP CONSTRAINT IF EXISTS plus, ADD CONSTRAINT plus CHECK (0 <= c) NOT VALID"

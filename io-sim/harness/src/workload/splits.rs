@@ -50,7 +50,8 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
 fn add_untrimmed_merge(rng: &mut Rng, cluster: &Cluster, plan: &mut FaultPlan, length: Duration) {
     let at = length * rng.below(500) as u32 / 1_000;
     let node = Some(NodeId::machine(rng.between(1, cluster.nodes.into()) as u32));
-    let (operation, harm) = (Some(StoreOperation::Collect), StoreHarm::Stall);
+    let operation = Some(StoreOperation::Collect);
+    let harm = StoreHarm::Stall;
     let stall = PartFault::Store(StoreFault { node, shard: None, operation, harm });
     // Each fault takes one store, which may be that of another shard.
     plan.events.extend(vec![(at, Fault::Part(stall, Duration::from_secs(8))); 3]);

@@ -81,10 +81,14 @@ pub(crate) fn check(world: &mut World) -> Result<(), Violation> {
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {condition}"
         )]
     };
+
+    // Drop the other slots, and make sure that the subscription exists.
     retry(world, &drop_slots("confirmed_flush_lsn IS NULL OR slot_name <> 'follower'"))?;
     for (database, sql) in &steps()[1..] {
         retry_in(world, database, std::slice::from_ref(sql))?;
     }
+
+    // Wait until the subscription has applied the current position. The query fails until then, and is retried.
     let end = retry(world, &["SELECT pg_current_wal_lsn()".to_owned()])?
         .remove(0)
         .remove(0)
@@ -95,14 +99,20 @@ pub(crate) fn check(world: &mut World) -> Result<(), Violation> {
             "SELECT 1 / count(*) FROM shardforge_subscriptions WHERE '{end}' <= applied_lsn"
         )],
     );
-    let (state, query) = (retry(world, &[STATE.to_owned()])?, [CONTENTS.to_owned()]);
-    let (source, copy) = (retry(world, &query)?, retry_in(world, DATABASE, &query)?);
+
+    // Compare the copy with the source.
+    let state = retry(world, &[STATE.to_owned()])?;
+    let query = [CONTENTS.to_owned()];
+    let source = retry(world, &query)?;
+    let copy = retry_in(world, DATABASE, &query)?;
     if reached.is_err() || source != copy || state[0][1].as_deref() != Some("0") {
         return Err(Violation::new(
             Checker::Answers,
             format!("the subscription {state:?} has {copy:?} instead of {source:?}"),
         ));
     }
+
+    // Drop the subscription and the slots. No alarm about it may remain.
     retry_in(world, DATABASE, &["DROP SUBSCRIPTION IF EXISTS follower".to_owned()])?;
     retry(world, &drop_slots("true"))?;
     retry(

@@ -52,12 +52,14 @@ impl TemplatesClient {
     /// Creates the client of a seed.
     pub fn new(setting: &Setting) -> Self {
         let Setting { seed, history, stop, .. } = setting.clone();
-        let (rng, connected) = (Rng::stream(seed, "template steps"), String::new());
+        let rng = Rng::stream(seed, "template steps");
+        let connected = String::new();
         Self { history, stop, rng, step: Step::Create, generation: 0, connected }
     }
 
     fn statement(&self) -> String {
-        let (old, new) = (self.generation, self.generation + 1);
+        let old = self.generation;
+        let new = self.generation + 1;
         let count = new * ROWS;
         match self.step {
             Step::Create => {

@@ -35,6 +35,8 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         ..Policy::default()
     };
     cluster.config.tuning.snapshot_bytes_per_s = SNAPSHOT_RATES[rng.below(2) as usize];
+
+    // `add` plans a fault after a random pause. It returns false once the time is past `length`.
     let mut at = Duration::ZERO;
     let mut add = |rng: &mut Rng, pause_ms: u64, fault| {
         at += Duration::from_millis(rng.below(pause_ms));
@@ -56,8 +58,11 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         }
         add(&mut rng, 1_000, finalize());
     }
+
+    // Fill the remaining time with joins, removals and changes of the replication factor.
     let mut add = |rng: &mut Rng, pause_ms, change| add(rng, pause_ms, Fault::Topology(change));
-    let (mut count, zones) = (cluster.nodes, rng.below(3));
+    let mut count = cluster.nodes;
+    let zones = rng.below(3);
     loop {
         let any = NodeId::machine(rng.between(1, count.into()) as u32);
         let change = match rng.below(8) {

@@ -41,14 +41,10 @@ pub fn audits() -> Vec<String> {
 /// Draws a new order, a payment, a delivery, the status of an order, a stock level, or a consistency condition.
 pub fn transaction(rng: &mut Rng) -> Vec<String> {
     let [w, d, c, n] = [2, 2, 3, 4].map(|count| 1 + rng.below(count));
-    let (district, customer) = (
-        format!("d_w_id = {w} AND d_id = {d}"),
-        format!("c_w_id = {w} AND c_d_id = {d} AND c_id ="),
-    );
-    let (order, lines) = (
-        format!("o_w_id = {w} AND o_d_id = {d} AND o_id = :o"),
-        format!("ol_w_id = {w} AND ol_d_id = {d} AND ol_o_id = :o"),
-    );
+    let district = format!("d_w_id = {w} AND d_id = {d}");
+    let customer = format!("c_w_id = {w} AND c_d_id = {d} AND c_id =");
+    let order = format!("o_w_id = {w} AND o_d_id = {d} AND o_id = :o");
+    let lines = format!("ol_w_id = {w} AND ol_d_id = {d} AND ol_o_id = :o");
     match rng.below(12) {
         0..3 => vec![
             format!(

@@ -100,7 +100,8 @@ impl Work for UpsertsClient {
             _ => Task::Count,
         };
         self.table = rng.below(TABLES);
-        let (first, count) = (rng.below(COUNTERS), 1 + rng.below(COUNTERS));
+        let first = rng.below(COUNTERS);
+        let count = 1 + rng.below(COUNTERS);
         self.ids = (0..count).map(|n| (first + n) % COUNTERS).collect();
         if matches!(self.task, Task::Remove) {
             self.ids.truncate(1);
@@ -131,7 +132,8 @@ impl Work for UpsertsClient {
         if fate == TxnOutcome::Aborted {
             return;
         }
-        let (first, ids) = (self.table * COUNTERS, self.ids.clone());
+        let first = self.table * COUNTERS;
+        let ids = self.ids.clone();
         let count = |amount| {
             let counter = move |id: &u64| first + id;
             ids.iter().map(move |id| Count { counter: counter(id), amount, fate })
@@ -140,7 +142,9 @@ impl Work for UpsertsClient {
             Task::Count => history.upserts.counts.extend(count(1)),
             Task::Remove => history.upserts.counts.extend(count(-self.removed)),
             Task::Claim => {
-                let (item, client, is_won) = (self.item, self.client, self.is_won);
+                let item = self.item;
+                let client = self.client;
+                let is_won = self.is_won;
                 history.upserts.claims.push(Claim { item, client, is_won, fate });
             }
         }

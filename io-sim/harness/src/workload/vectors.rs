@@ -21,15 +21,18 @@ pub fn audit(place: &str, count: u64) -> String {
     let nearest = |key: &str| {
         format!("ARRAY(SELECT place <-> '{place}' FROM stars ORDER BY {key} LIMIT {count})")
     };
-    let (found, sorted) = (nearest("1"), nearest(&format!("(place <-> '{place}') + 0")));
+    let found = nearest("1");
+    let sorted = nearest(&format!("(place <-> '{place}') + 0"));
     format!("SELECT 'stars', * FROM (SELECT {found} a, {sorted} b) s WHERE a <> b")
 }
 
 /// Draws a transaction.
 pub fn transaction(rng: &mut Rng) -> Vec<String> {
-    let (place, id) = (format!("[{},{}]", rng.below(8), rng.below(8)), 2 * rng.below(8));
+    let place = format!("[{},{}]", rng.below(8), rng.below(8));
+    let id = 2 * rng.below(8);
     let change = |what: &str| format!("UPDATE stars SET {what} WHERE id IN ({id}, {id} + 1)");
-    let (moved, near) = (change(&format!("place = '{place}'")), audit(&place, rng.between(1, 6)));
+    let moved = change(&format!("place = '{place}'"));
+    let near = audit(&place, rng.between(1, 6));
     match rng.below(20) {
         0..5 => vec![moved],
         5 => vec![change("id = id # 1")],

@@ -34,9 +34,10 @@ pub(super) fn slow_scrub(Drill { world, mut limits, shard, follower, .. }: Drill
     const SCRUBS_MAX: u32 = 15;
     let host = &world.hosts()[&follower];
     let Ok(store) = host.stores.store(shard) else { return Ok(()) };
-    let pairs = [Family::Data, Family::Index, Family::Meta].map(|own| pairs_of(store, own));
+    let pairs = [Family::Data, Family::Index, Family::Meta].map(|family| pairs_of(store, family));
     let bytes: usize = pairs.iter().flatten().map(|(key, value)| key.len() + value.len()).sum();
-    let (reads, period) = (2 + bytes as u32 / CHUNK_BYTES, host.config.tuning.scrub_every);
+    let reads = 2 + bytes as u32 / CHUNK_BYTES;
+    let period = host.config.tuning.scrub_every;
     limits.0.extend([("scrub_chunk_bytes", [CHUNK_BYTES; 3]), ("scrub_pause", [1; 3])]);
     world.limits = limits.of_machines();
     inject(world, Fault::Degrade(follower, Degradation::Store(shard, Damage::Manifest)));
@@ -75,7 +76,9 @@ pub(super) fn lone_holder(Drill { world, leader, follower, .. }: Drill<'_>) -> V
     world.run_for(3 * SECOND);
     world.heal();
     recover(world, follower, "damage to its log during a partition")?;
-    if let Some(found) = count(world, follower, 3_000..3_008).filter(|own| *own < acknowledged) {
+    if let Some(found) =
+        count(world, follower, 3_000..3_008).filter(|row_count| *row_count < acknowledged)
+    {
         let what = format!("{found} of {acknowledged} rows survive the damage to one log");
         return Err(Violation::new(Checker::AcknowledgedWrites, what));
     }

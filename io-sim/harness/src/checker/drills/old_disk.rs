@@ -101,6 +101,8 @@ pub(super) fn fork(Drill { world, rng, leader, follower, .. }: Drill<'_>) -> Ver
         world.host_mut(id).into_iter().for_each(|host| host.config.log_keep_entries = 0);
         restart(world, id)?;
     }
+
+    // Cut off the third node, and copy the disk of the follower.
     isolate(world, third);
     world.run_for(2 * SECOND);
     let copy = world.copy_disk(follower);
@@ -111,10 +113,14 @@ pub(super) fn fork(Drill { world, rng, leader, follower, .. }: Drill<'_>) -> Ver
         inject(world, Fault::Kill(follower, Duration::ZERO));
         restart(world, leader)?;
     }
+
+    // Commit rows that only the leader and the follower have.
     let acknowledged = write(world, leader, 6_000..6_008);
     let committed = replicas(world, leader);
     world.run_for(SECOND);
     world.end_observation();
+
+    // Cut off the leader, and start the follower from the old copy. It commits other rows with the third node.
     isolate(world, leader);
     if repeats_term || rng.chance(0.7) {
         inject(world, Fault::Kill(leader, Duration::ZERO));
@@ -136,6 +142,8 @@ pub(super) fn fork(Drill { world, rng, leader, follower, .. }: Drill<'_>) -> Ver
     {
         return Ok(());
     }
+
+    // The old leader returns. It must halt, and its log must keep the committed entries.
     world.heal();
     let has_stopped = wait(
         world,

@@ -102,7 +102,7 @@ pub(super) fn untrimmed_merge(drill: Drill<'_>) -> Verdict {
     // Another node may lead the merged shard.
     converged::check(world)
         .err()
-        .filter(|own| own.checker != Checker::Convergence)
+        .filter(|violation| violation.checker != Checker::Convergence)
         .map_or(Ok(()), Err)
 }
 

@@ -86,7 +86,8 @@ pub(super) fn old_vector_reader(Drill { world, leader, .. }: Drill<'_>) -> Verdi
         ask(world, leader, &query);
     }
     ask(world, leader, "UPDATE stars SET place = ARRAY[id / 2, id / 2]");
-    let (reader, audit) = (Dialogue::open(world, leader), vectors::audit("[0,0]", 1));
+    let reader = Dialogue::open(world, leader);
+    let audit = vectors::audit("[0,0]", 1);
     reader.send(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {audit}"));
     reader.receive(world);
     ask(world, leader, "UPDATE stars SET place = ARRAY[7 - id / 2, 7 - id / 2]");
@@ -192,10 +193,14 @@ pub(super) fn hot_row(
     limits.0.retain(|name, _| !name.starts_with("reserv") && !name.starts_with("tscache"));
     world.limits = limits.of_machines();
     world.net.weather.latency_us = 2_000;
+
+    // Start ten readers at the leader and one writer at the follower.
     let read = READS[rng.below(READS.len() as u64) as usize];
     let _readers = pollers::start(world, leader, 10, read, SECOND / 1_000);
     let writer =
         pollers::start(world, follower, 1, "UPDATE drill SET n = n WHERE k = 1", SECOND / 1_000);
+
+    // Count the commits that are pushed or aborted until the writer has made its updates.
     let pushes = |world: &World| -> u64 {
         ["CommitPushed", "PartsAborted"]
             .iter()

@@ -52,7 +52,8 @@ impl StateMachine for Counter {
         for entry in entries {
             state.position = Some(entry.position);
             if let ApplyPayload::Membership(membership) = &entry.payload {
-                let (position, membership) = (Some(entry.position), membership.clone());
+                let position = Some(entry.position);
+                let membership = membership.clone();
                 state.membership = StoredMembership { position, membership };
             }
         }
@@ -88,7 +89,8 @@ impl SoloGroup {
         let node = NodeId::machine(1);
         let mut stepper = Stepper::new(Rng::stream(7, "bench"));
         let sink = Rc::new(Sink::default());
-        let (log, machine) = (sink.clone(), Rc::new(Counter::default()));
+        let log = sink.clone();
+        let machine = Rc::new(Counter::default());
         let ports = Ports { log, machine, transport: Rc::new(NoTransport) };
         let config = GroupConfig {
             log_keep_entries: 100,
@@ -120,7 +122,9 @@ impl SoloGroup {
     pub(crate) fn commit(&mut self, command: &Bytes, in_flight: usize) {
         let done = Rc::new(RefCell::new(0));
         for _ in 0..in_flight {
-            let (group, term, done) = (self.group.clone(), self.term, Rc::clone(&done));
+            let group = self.group.clone();
+            let term = self.term;
+            let done = Rc::clone(&done);
             let command = command.clone();
             self.stepper.handle().spawn_detached(async move {
                 group.propose(term, command).await.expect("the only voter leads");

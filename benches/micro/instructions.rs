@@ -172,7 +172,8 @@ fn main() -> ExitCode {
     };
     fs::create_dir_all(output()).expect("the directory for profiles can be created");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("micro/instructions.txt");
-    let (mut counts, mut is_worse) = (recorded(&file), false);
+    let mut counts = recorded(&file);
+    let mut is_worse = false;
     println!("{:<20} {:>12} {:>12} {:>7}", "case", "instructions", "recorded", "ratio");
     for case in cases {
         let count = case.count();

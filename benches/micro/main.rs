@@ -59,7 +59,8 @@ fn log_append(bencher: Bencher<'_, '_>) {
     let mut index = 0;
     bencher.bench_local(|| {
         index += 1;
-        let (position, payload) = (LogPosition { term: 1, index }, payload.clone());
+        let position = LogPosition { term: 1, index };
+        let payload = payload.clone();
         let record = LogRecord::Entry(LogEntry { position, kind: EntryKind::COMMAND, payload });
         let plan = log.append(vec![(ShardId(1), record)]);
         black_box(log.persisted(Mono::ZERO, plan.ticket));

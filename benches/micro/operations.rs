@@ -42,7 +42,8 @@ pub(crate) fn tpcb(server: &mut Server) -> Operation {
     TPCB.iter().for_each(|(name, sql)| server.prepare(name, sql));
     Box::new(|server, run| {
         let account = run.wrapping_mul(7) % ROWS;
-        let (teller, branch) = (account / 10, account / 100);
+        let teller = account / 10;
+        let branch = account / 100;
         server.execute("begin", &[]);
         server.execute("a", &[5, account]);
         server.execute("s", &[account]);

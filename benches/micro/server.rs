@@ -113,7 +113,8 @@ impl Server {
 
     /// Prepares a named statement.
     pub(crate) fn prepare(&mut self, name: &str, sql: &str) {
-        let (name, sql) = (name.to_owned(), sql.to_owned());
+        let name = name.to_owned();
+        let sql = sql.to_owned();
         let parse = ClientRequest::Parse { name, sql, parameter_types: Vec::new() };
         self.send(vec![parse, ClientRequest::Sync]);
     }
@@ -190,7 +191,8 @@ impl Server {
         }
         let mut effects = std::mem::take(&mut self.effects);
         while let Some((at, input)) = self.inputs.pop_front() {
-            let (node, mut input) = (&mut self.members[at].node, Some(input));
+            let node = &mut self.members[at].node;
+            let mut input = Some(input);
             run(self.is_counting, &mut || {
                 effects.extend(node.handle(self.now, input.take().expect("the step runs once")));
             });
@@ -231,7 +233,9 @@ impl Server {
             self.last_written = Some(*shard);
         }
         let is_counting = self.is_counting && matches!(effect, StorageEffect::Work(..));
-        let (stores, mut effect, mut event) = (&mut self.members[at].stores, Some(effect), None);
+        let stores = &mut self.members[at].stores;
+        let mut effect = Some(effect);
+        let mut event = None;
         run(is_counting, &mut || event = effect.take().and_then(|effect| stores.perform(effect)));
         self.inputs.extend(event.map(|event| (at, Input::StorageCompleted(event))));
     }

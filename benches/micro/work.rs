@@ -69,7 +69,8 @@ fn measure(def: &'static FunctionDef, args: &[Datum], context: &EvalContext<'_>)
     let mut units = 0;
     for _ in 0..3 {
         work::begin_slice(0);
-        let (before, start) = (work::total(), Instant::now());
+        let before = work::total();
+        let start = Instant::now();
         let result = functions::call(def, args, context);
         time = time.min(start.elapsed());
         units = work::total() - before;
@@ -121,7 +122,8 @@ fn print_families(calls: &[Call]) {
 }
 
 fn print(call: &Call) {
-    let (micros, each) = (call.time.as_micros(), call.nanoseconds_per_unit());
+    let micros = call.time.as_micros();
+    let each = call.nanoseconds_per_unit();
     println!(
         "{each:8.0} ns a unit {micros:8} us {:9} units  {}({})",
         call.units, call.name, call.shown

@@ -36,7 +36,8 @@ fn written(batches: u64, segment_bytes: u64) -> Vec<u8> {
         let group = ShardId(batch as u32 % 2);
         let index = (batch - 1) / 2;
         let position = |index| LogPosition { term: 1, index };
-        let (kind, payload) = (EntryKind(batch as u8), Bytes::from(vec![batch as u8; 19]));
+        let kind = EntryKind(batch as u8);
+        let payload = Bytes::from(vec![batch as u8; 19]);
         let entry = LogEntry { position: position(index), kind, payload };
         let mut records = vec![(group, LogRecord::Entry(entry))];
         match batch {
@@ -55,7 +56,8 @@ fn written(batches: u64, segment_bytes: u64) -> Vec<u8> {
                     &mut segments[id as usize - 1]
                 }
             };
-            let (at, end) = (write.offset as usize, write.offset as usize + write.bytes.len());
+            let at = write.offset as usize;
+            let end = write.offset as usize + write.bytes.len();
             file.resize(file.len().max(end), 0);
             file[at..end].copy_from_slice(&write.bytes);
         }

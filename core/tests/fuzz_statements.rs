@@ -37,7 +37,8 @@ fn sql_statements_corpus() {
 fn random_statements_of_a_role_without_privileges_do_no_harm() {
     let seeds = std::env::var("STATEMENT_SEEDS").unwrap_or("0..8".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
-    let (mut failed, mut states) = (Vec::new(), BTreeMap::<String, usize>::new());
+    let mut failed = Vec::new();
+    let mut states = BTreeMap::<String, usize>::new();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         println!("seed {seed}");
         match attack("", &random_requests(seed), Limits::default()) {
@@ -91,7 +92,8 @@ fn failure(preparation: &str, sql: &str, limits: Limits) -> String {
 
 #[test]
 fn a_value_of_another_role_is_found_in_rows_and_in_errors() {
-    let (grant, limits) = ("grant select on app.secret to m", Limits::default());
+    let grant = "grant select on app.secret to m";
+    let limits = Limits::default();
     for sql in ["select id from app.secret", "select upper(s)::int from app.secret"] {
         assert!(failure(grant, sql, limits).starts_with("a value of another role"), "{sql}");
     }
@@ -113,7 +115,8 @@ fn a_change_of_another_role_or_of_its_objects_is_found() {
 
 #[test]
 fn too_much_work_or_memory_is_found() {
-    let (limits, large) = (Limits::default(), "select length(repeat('a', 8000000 + id)) from m.t");
+    let limits = Limits::default();
+    let large = "select length(repeat('a', 8000000 + id)) from m.t";
     let denials = "do $$ begin for i in 1..300 loop
         begin execute format('create table pg_catalog.t%s ()', i); exception when others then end;
         end loop; end $$";

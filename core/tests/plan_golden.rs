@@ -32,7 +32,8 @@ impl Names for World {
         if schema.is_none_or(|schema| schema == "pg_catalog")
             && let Some(columns) = catalog_columns(name)
         {
-            let (schema, name) = ("pg_catalog".to_owned(), name.to_owned());
+            let schema = "pg_catalog".to_owned();
+            let name = name.to_owned();
             return Some(Relation::View { schema, name, oid: 0, columns });
         }
         if schema.is_some_and(|schema| schema != "public") {
@@ -220,7 +221,8 @@ fn add_index(
         .collect();
     let id = if primary { IndexId(0) } else { IndexId(table.next_index) };
     table.next_index += u32::from(!primary);
-    let (oid, name) = (table.oid + 1 + id.0, name.to_owned());
+    let oid = table.oid + 1 + id.0;
+    let name = name.to_owned();
     let constraint = primary;
     table.indexes.push(IndexDescriptor {
         options: Default::default(),
@@ -312,8 +314,8 @@ fn queries_of_psql_can_be_planned() {
 fn normalised_statements_have_the_same_columns() {
     use shardforge_core::parser::{NormalizedText, TextLiteralKind, normalize};
     let world = World::default();
-    let (pgbench, sysbench) =
-        (include_str!("data/sql/pgbench15.sql"), include_str!("data/sql/sysbench.sql"));
+    let pgbench = include_str!("data/sql/pgbench15.sql");
+    let sysbench = include_str!("data/sql/sysbench.sql");
     let texts = || pgbench.split("\n;\n").chain(sysbench.split("\n;\n")).map(str::trim);
     let strip = |text: &str| -> String {
         text.lines().filter(|line| !line.starts_with("--")).collect::<Vec<_>>().join("\n")
@@ -344,7 +346,8 @@ fn normalised_statements_have_the_same_columns() {
             let parsed = parse_one(text).unwrap().unwrap();
             plan(&parsed.statement, hints, &world).unwrap_or_else(|e| panic!("{text}: {e}"))
         };
-        let (direct, normal) = (planned(&text, &[]), planned(out.statement(), &hints));
+        let direct = planned(&text, &[]);
+        let normal = planned(out.statement(), &hints);
         assert_eq!(direct.fields, normal.fields, "{text}");
         assert_eq!(normal.parameters.len(), hints.len(), "{text}");
         count += 1;

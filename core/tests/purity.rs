@@ -135,9 +135,9 @@ fn every_licence_is_on_the_list() {
     assert!(100 < crates.len(), "the tree was not read: {} crates", crates.len());
 
     for (name, licence) in crates {
-        let excepted = LICENCE_EXCEPTIONS
-            .iter()
-            .any(|own| own.0 == name && is_allowed(&licence.replace(own.1, "MIT")));
+        let excepted = LICENCE_EXCEPTIONS.iter().any(|exception| {
+            exception.0 == name && is_allowed(&licence.replace(exception.1, "MIT"))
+        });
         assert!(excepted || is_allowed(licence), "{name}: licence {licence:?} is not on the list");
     }
 }

@@ -85,7 +85,8 @@ fn administer(
     node: &mut MeasuredNode,
     requests: impl Iterator<Item = Request>,
 ) -> Checked<Vec<(String, String)>> {
-    let (session, mut results) = (superuser(node)?, Vec::new());
+    let session = superuser(node)?;
+    let mut results = Vec::new();
     for request in requests {
         let answer = node.run(session, &request, SETUP_TIMEOUT)?;
         if let Some(error) = answer.error {
@@ -109,7 +110,8 @@ fn check(
     administer(node, [simple("select 'qzjxkvwq'")].into_iter())?;
 
     node.limits = limits;
-    let (mut session, end) = (None, node.units + ATTACK_UNITS);
+    let mut session = None;
+    let end = node.units + ATTACK_UNITS;
     let mut answers = Vec::new();
     for request in requests {
         if node.units < end {

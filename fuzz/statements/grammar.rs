@@ -48,7 +48,8 @@ static VOCABULARY: LazyLock<Vocabulary> = LazyLock::new(|| {
 });
 
 fn rules() -> BTreeMap<&'static str, Vec<&'static str>> {
-    let (mut rules, mut name) = (BTreeMap::<_, Vec<_>>::new(), "");
+    let mut rules = BTreeMap::<_, Vec<_>>::new();
+    let mut name = "";
     let lines = include_str!("grammar.txt").lines();
     for mut line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if !line.starts_with(' ') {
@@ -157,7 +158,8 @@ impl Writer<'_> {
         let (name, alternatives) = found.unwrap_or_else(|| panic!("there is no rule {name}"));
         let is_again = self.open.contains(name);
         let at = if is_again && self.levels == 0 { 0 } else { self.below(alternatives.len()) };
-        let (prefix, ty) = (self.prefix, self.ty);
+        let prefix = self.prefix;
+        let ty = self.ty;
         self.open.push(name);
         let text = match is_again {
             true => self.deeper(|writer| writer.alternative(alternatives[at])),
@@ -198,7 +200,8 @@ impl Writer<'_> {
     fn list(&mut self, name: &str, separator: &str) -> String {
         let items: Vec<String> = match self.below(40) {
             39 => {
-                let (length, item) = (LENGTHS[self.below(LENGTHS.len())], self.symbol(name));
+                let length = LENGTHS[self.below(LENGTHS.len())];
+                let item = self.symbol(name);
                 let length = length.min(TEXT_BYTES / (item.len() + 1)).max(1);
                 self.written += length * item.len();
                 vec![item; length]
@@ -211,8 +214,10 @@ impl Writer<'_> {
 
     /// Writes an alternative of `NAME_around` many times around the symbol `NAME`.
     fn nest(&mut self, name: &str) -> String {
-        let (depth, around) = (DEPTHS[self.below(DEPTHS.len())], format!("{name}_around"));
-        let (around, inner) = (self.rule(&around), self.symbol(name));
+        let depth = DEPTHS[self.below(DEPTHS.len())];
+        let around = format!("{name}_around");
+        let around = self.rule(&around);
+        let inner = self.symbol(name);
         let (before, after) = around.split_once(HOLE).expect("the alternative has a hole");
         let depth = depth.min(TEXT_BYTES / around.len()).max(1);
         self.written += depth * around.len();
@@ -220,7 +225,8 @@ impl Writer<'_> {
     }
 
     fn symbol(&mut self, name: &str) -> String {
-        let (prefix, ty) = (self.prefix, self.ty);
+        let prefix = self.prefix;
+        let ty = self.ty;
         let words = &*VOCABULARY;
         match name {
             "position" => return POSITION.to_owned(),
@@ -263,7 +269,8 @@ impl Writer<'_> {
 
     /// Writes an expression of a type.
     fn expression(&mut self, ty: u32) -> String {
-        let (words, outer) = (&*VOCABULARY, std::mem::replace(&mut self.ty, ty));
+        let words = &*VOCABULARY;
+        let outer = std::mem::replace(&mut self.ty, ty);
         let choice = if self.levels == 0 { 0 } else { self.below(8) };
         let text = self.deeper(|writer| {
             let text = match choice {
@@ -294,7 +301,7 @@ impl Writer<'_> {
     }
 
     fn leaf(&mut self, ty: u32) -> String {
-        let column = COLUMNS.iter().find(|(_, own)| *own == ty);
+        let column = COLUMNS.iter().find(|(_, column_type)| *column_type == ty);
         match (self.below(24), self.prefix.zip(column)) {
             (23, _) => format!("null::{}", type_name(ty)),
             (12.., Some((prefix, (name, _)))) => format!("{prefix}{name}"),
@@ -305,9 +312,10 @@ impl Writer<'_> {
     fn literal(&mut self, ty: u32) -> String {
         let outer = std::mem::take(&mut self.open);
         self.open = outer.iter().map(|_| "").collect(); // a literal may use any alternative
-        let (name, own) = (type_name(ty), format!("literal_{}", type_name(ty)));
+        let name = type_name(ty);
+        let rule_name = format!("literal_{}", type_name(ty));
         let text = match TYPES.iter().find(|row| row.array_oid == ty) {
-            _ if VOCABULARY.rules.contains_key(&*own) => self.rule(&own),
+            _ if VOCABULARY.rules.contains_key(&*rule_name) => self.rule(&rule_name),
             Some(element) => {
                 self.ty = element.oid;
                 self.rule("array_literal")

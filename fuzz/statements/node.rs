@@ -121,7 +121,8 @@ impl MeasuredNode {
 
     /// Logs a role in. Returns `None` if it is refused.
     pub(crate) fn log_in(&mut self, role: &str) -> Checked<Option<SessionId>> {
-        let (session, database) = (self.connect(), "postgres".to_owned());
+        let session = self.connect();
+        let database = "postgres".to_owned();
         let user = role.to_owned();
         self.send(session, ClientRequest::Startup { user, database, parameters: Vec::new() });
         self.run_until(TIMEOUT, |node| node.has_answered(session))?;
@@ -153,7 +154,8 @@ impl MeasuredNode {
         let key = connection.key;
         messages(request).into_iter().for_each(|message| self.send(session, message));
         let mut is_done = self.run_until(timeout, |node| node.has_answered(session))?;
-        let (units, deadline) = (self.units, self.now + self.limits.cancelled_time);
+        let units = self.units;
+        let deadline = self.now + self.limits.cancelled_time;
         while let Some((process, secret)) = key.filter(|_| !is_done) {
             let canceller = self.connect();
             self.send(canceller, ClientRequest::Cancel { process, secret });
@@ -202,7 +204,9 @@ impl MeasuredNode {
     /// Passes one input to the node, performs its effects, and checks the limits.
     fn step(&mut self, input: Input) -> Checked<()> {
         let wall = Wall(WALL + i64::try_from(self.now.0 / 1_000).expect("the time is small"));
-        let (now, before, mut result) = (Now { mono: self.now, wall }, work::total(), Ok(()));
+        let now = Now { mono: self.now, wall };
+        let before = work::total();
+        let mut result = Ok(());
         let mut units = 0;
         let memory = allocation_counter::measure(|| {
             let effects: Vec<Effect> = self.node.handle(now, input).collect();
@@ -267,17 +271,19 @@ impl MeasuredNode {
     }
 
     fn receive(&mut self, session: SessionId, reply: ClientReply) -> Checked<()> {
-        let (mut error, mut key, mut is_ready) = (None, None, false);
+        let mut error = None;
+        let mut key = None;
+        let mut is_ready = false;
         let bytes = match reply {
             ClientReply::DataRows(rows) => rows.bytes.to_vec(),
             ClientReply::CopyData(rows) => rows.concat(),
-            ClientReply::Error(own) | ClientReply::Fatal(own) => {
+            ClientReply::Error(sql_error) | ClientReply::Fatal(sql_error) => {
                 // RAISE can choose any SQLSTATE.
-                if own.state.as_str().starts_with("XX") && !own.is_raised {
-                    return Err(format!("an internal error: {own}"));
+                if sql_error.state.as_str().starts_with("XX") && !sql_error.is_raised {
+                    return Err(format!("an internal error: {sql_error}"));
                 }
-                self.denials_sent += u64::from(own.state == sqlstate::INSUFFICIENT_PRIVILEGE);
-                format!("{:?}", error.insert(own)).into_bytes()
+                self.denials_sent += u64::from(sql_error.state == sqlstate::INSUFFICIENT_PRIVILEGE);
+                format!("{:?}", error.insert(sql_error)).into_bytes()
             }
             ClientReply::CopyInResponse(..) => {
                 self.send(session, ClientRequest::CopyData(COPY_ROWS.into()));
@@ -308,7 +314,8 @@ impl MeasuredNode {
 }
 
 fn messages(request: &Request) -> Vec<ClientRequest> {
-    let (sql, unnamed) = (request.sql.clone(), String::new);
+    let sql = request.sql.clone();
+    let unnamed = String::new;
     if !request.is_extended {
         return vec![ClientRequest::Query(sql)];
     }

@@ -45,7 +45,7 @@ fn planted_failures_are_grouped_shrunk_replayed_and_not_run_twice() {
     let journals = folder
         .read_dir()
         .unwrap()
-        .flat_map(|own| std::fs::read_to_string(own?.path().join("runs.tsv")));
+        .flat_map(|entry| std::fs::read_to_string(entry?.path().join("runs.tsv")));
     assert_eq!(String::from_iter(journals).trim().lines().count(), 3);
     std::fs::remove_dir_all(folder).unwrap();
 }
@@ -61,8 +61,10 @@ fn planted_failures_survive_a_damaged_journal_or_copy_of_the_program() {
         assert!(code == Some(1) && text.contains("1 times DurableVote"), "{text}");
     };
     run();
-    let build = folder.read_dir().unwrap().map(|own| own.unwrap().path()).find(|own| own.is_dir());
-    let [journal, program] = ["runs.tsv", "campaign"].map(|own| build.as_ref().unwrap().join(own));
+    let build =
+        folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).find(|path| path.is_dir());
+    let [journal, program] =
+        ["runs.tsv", "campaign"].map(|name| build.as_ref().unwrap().join(name));
     let damaged = std::fs::read_to_string(&journal).unwrap().replace("failure", "failurd");
     std::fs::write(journal, damaged).unwrap();
     std::fs::write(program, "").unwrap();
@@ -93,7 +95,8 @@ fn the_model_of_scale_is_repeatable_and_gains_from_cores() {
         assert_eq!(code, Some(0), "{text}");
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
-    let (one, eight) = (sample(1), sample(8));
+    let one = sample(1);
+    let eight = sample(8);
     assert_eq!(eight, sample(8));
     assert!(2 * one["tps"].as_u64().unwrap() < eight["tps"].as_u64().unwrap(), "{one}\n{eight}");
 }

@@ -70,8 +70,8 @@ async fn measure(
     let stop = Arc::new(AtomicBool::new(false));
     let work = tokio::spawn(keep_busy(busy, heavy.sql, Arc::clone(&stop)));
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let (every, time) =
-        (Duration::from_millis(arguments.every_ms), Duration::from_secs(arguments.secs));
+    let every = Duration::from_millis(arguments.every_ms);
+    let time = Duration::from_secs(arguments.secs);
     let times = probe(&light, every, time).await?;
     let asked = Instant::now();
     stop.store(true, Ordering::Relaxed);

@@ -124,7 +124,8 @@ fn sample(cell: &Cell, target: &Target, sizes: &Sizes, isolation: &str) -> Sampl
     let busy_percent = cpu::busy_percent();
     let ports = std::iter::once(target.port).chain(target.also.iter().copied());
     let servers: Vec<u32> = ports.flat_map(cpu::listeners).collect();
-    let (before, machine) = (cpu::used(&servers), cpu::machine());
+    let before = cpu::used(&servers);
+    let machine = cpu::machine();
     let measured = tools::measure(cell, target, sizes, isolation);
     let stolen_percent = cpu::stolen_percent(&machine);
     let used = cpu::used(&servers).saturating_sub(before);
@@ -155,7 +156,8 @@ fn run(arguments: &Arguments) -> Result<(), String> {
                     });
                     let Sample { measured, busy_percent: busy, stolen_percent: stolen, .. } =
                         &sample;
-                    let (server, tps) = (&target.name, measured.tps);
+                    let server = &target.name;
+                    let tps = measured.tps;
                     eprintln!(
                         "{repetition} {name} {server}: {tps:.0} tps, {busy} % before, {stolen} % stolen"
                     );

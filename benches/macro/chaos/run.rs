@@ -52,7 +52,8 @@ pub fn run(
     let counter = Arc::new(Counter::default());
     let began = Instant::now();
     let loading = {
-        let (load, counter) = (load.clone(), Arc::clone(&counter));
+        let load = load.clone();
+        let counter = Arc::clone(&counter);
         let stops = plan.mode == Mode::Stop;
         thread::spawn(move || under_load(&load, &counter, stops, began))
     };
@@ -136,8 +137,10 @@ fn judge(
     }
     if plan.mode == Mode::Stop {
         let count = |number: &std::sync::atomic::AtomicU64| number.load(Ordering::SeqCst);
-        let (fresh, refused) = (count(&counter.fresh), count(&counter.refused));
-        let (increments, stale) = (count(&counter.increments), count(&counter.stale));
+        let fresh = count(&counter.fresh);
+        let refused = count(&counter.refused);
+        let increments = count(&counter.increments);
+        let stale = count(&counter.stale);
         println!(
             "counter: {increments} increments; {fresh} fresh, {refused} refused, {stale} stale"
         );

@@ -72,7 +72,8 @@ pub fn journal_of(data: &Path) -> PathBuf {
 ///
 /// The output of gcc.
 pub fn compile(directory: &Path) -> io::Result<PathBuf> {
-    let (source, library) = (directory.join("shim.c"), directory.join("shim.so"));
+    let source = directory.join("shim.c");
+    let library = directory.join("shim.so");
     fs::write(&source, SHIM)?;
     let mut gcc = Command::new("gcc");
     gcc.args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(&source).args(["-ldl"]);
@@ -236,7 +237,10 @@ fn read(path: &Path) -> io::Result<Vec<Record>> {
         if body.len() < len {
             break;
         }
-        let (number, inode, a, b) = (word(1), word(2), word(3), word(4));
+        let number = word(1);
+        let inode = word(2);
+        let a = word(3);
+        let b = word(4);
         records.push(Record { kind, number, inode, a, b, bytes: body[..len].to_vec() });
         rest = &body[len..];
     }

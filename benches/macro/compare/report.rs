@@ -93,7 +93,8 @@ impl Report {
             for target in &self.targets {
                 let all = self.of(cell, target);
                 let tps = all.iter().map(|sample| sample.measured.tps);
-                let (least, most) = (tps.clone().fold(f64::MAX, f64::min), tps.fold(0.0, f64::max));
+                let least = tps.clone().fold(f64::MAX, f64::min);
+                let most = tps.fold(0.0, f64::max);
                 let some = |value: Option<f64>, digits: usize| {
                     value.map_or_else(|| "-".to_owned(), |value| format!("{value:.digits$}"))
                 };

@@ -107,7 +107,8 @@ fn run(mut command: Command, target: &Target, isolation: &str, limit: Duration) 
     let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
         return failed("no pipes".to_owned());
     };
-    let (out, err) = (collect(out), collect(err));
+    let out = collect(out);
+    let err = collect(err);
     let good = loop {
         match child.try_wait() {
             Ok(Some(status)) => break status.success(),

@@ -126,7 +126,8 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (acknowledged, unknown) = (self.acknowledged.len(), self.unknown.len());
+        let acknowledged = self.acknowledged.len();
+        let unknown = self.unknown.len();
         let failed: u64 = self.failures.values().sum();
         let seconds = self.lasted.as_secs_f64();
         writeln!(f, "acknowledged {acknowledged} in {seconds:.1} s, {:.1} tps", self.tps())?;
@@ -136,7 +137,8 @@ impl fmt::Display for Tally {
         writeln!(f, "hangs        {}", self.hangs)?;
         writeln!(f, "slowest      {} ms", self.slowest.as_millis())?;
         let silence = &self.silence;
-        let (longest, at) = (silence.longest.as_millis(), silence.longest_at.as_secs_f64());
+        let longest = silence.longest.as_millis();
+        let at = silence.longest_at.as_secs_f64();
         writeln!(f, "longest gap  {longest} ms, ended at {at:.1} s")?;
         for (at, length) in &silence.notable {
             writeln!(f, "  gap {} ms until {:.1} s", length.as_millis(), at.as_secs_f64())?;

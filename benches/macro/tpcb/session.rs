@@ -192,7 +192,8 @@ impl Numbers {
             let drawn = random(u64::from(max.unsigned_abs()));
             i32::try_from(drawn).unwrap_or(0) + 1
         };
-        let (account, teller) = (up_to(scale.accounts()), up_to(scale.tellers()));
+        let account = up_to(scale.accounts());
+        let teller = up_to(scale.tellers());
         let branch = up_to(scale.branches());
         Self { id, account, teller, branch, delta: up_to(10_000) - 5_001 }
     }

@@ -124,7 +124,8 @@ pub fn breaches(picture: &Picture, tally: &Tally) -> Vec<String> {
         }
         due.retain(|_, sum| *sum != 0);
         if due != *balances {
-            let (due_sum, sum) = (due.values().sum::<i64>(), balances.values().sum::<i64>());
+            let due_sum = due.values().sum::<i64>();
+            let sum = balances.values().sum::<i64>();
             let wrong = due.iter().filter(|(key, sum)| balances.get(key) != Some(sum)).count();
             found.push(format!(
                 "{table}: balances sum to {sum}, the history to {due_sum}; {wrong} rows differ"

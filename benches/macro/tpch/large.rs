@@ -29,7 +29,8 @@ const OPERATORS: [&str; 7] = [
 ///
 /// If a query fails or returns a wrong number.
 pub async fn run(target: &Target, megabytes: u32) -> Fallible<f64> {
-    let (rows, began) = (u64::from(megabytes) * 1_000, Instant::now());
+    let rows = u64::from(megabytes) * 1_000;
+    let began = Instant::now();
     let wide = format!("select g, repeat(md5(g::text), 32) t from generate_series(1, {rows}) g");
     let query = async |sql: &&str| -> Fallible<()> {
         let text = format!("with wide as not materialized ({wide}) {sql}");

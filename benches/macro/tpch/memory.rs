@@ -19,7 +19,8 @@ pub async fn peak_during<T>(root: Option<u32>, work: impl Future<Output = T>) ->
     let Some(root) = root else { return (work.await, 0) };
     let (running, ended) = mpsc::channel::<()>();
     let sampler = thread::spawn(move || {
-        let (mut peak, mut pause) = (0, PAUSE_MIN);
+        let mut peak = 0;
+        let mut pause = PAUSE_MIN;
         while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let began = Instant::now();
             peak = peak.max(tree_kb(root));
@@ -36,7 +37,8 @@ fn tree_kb(root: u32) -> u64 {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let parents: Vec<(u32, u32)> = pids.filter_map(|pid| Some((pid, parent(pid)?))).collect();
-    let (mut pending, mut total) = (vec![root], 0);
+    let mut pending = vec![root];
+    let mut total = 0;
     while let Some(pid) = pending.pop() {
         // The process may have ended in the meantime.
         total += process_kb(pid).unwrap_or(0);

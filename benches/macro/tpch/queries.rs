@@ -114,7 +114,8 @@ impl Query {
         if expected.len() != found.len() {
             return Some(format!("{} rows instead of {}", found.len(), expected.len()));
         }
-        let (expected, found) = (self.sort_ties(expected), self.sort_ties(found));
+        let expected = self.sort_ties(expected);
+        let found = self.sort_ties(found);
         let at = expected.iter().zip(&found).position(|(left, right)| left != right)?;
         Some(format!("row {} is {:?} instead of {:?}", at + 1, found[at], expected[at]))
     }

@@ -20,7 +20,8 @@ use shardforge_core::value::types::DataType;
 use shardforge_core::value::types::enums::EnumType;
 
 fn table() -> RecordedTable {
-    let (int, names) = (|| RecordedType::BuiltIn(DataType::Int4), EnumType::unresolved);
+    let int = || RecordedType::BuiltIn(DataType::Int4);
+    let names = EnumType::unresolved;
     let fields = vec![
         RecordedType::Array(Box::new(RecordedType::Enum(Box::new(names(16_401))))),
         RecordedType::Range(Box::new(([16_402, 16_403].map(names), int())), true),

@@ -36,7 +36,7 @@ fn fragment() -> Fragment {
 
 pub fn case() -> Case {
     // A decoded vector of strings has another layout, so the comparison is that of the rows.
-    let decode = |bytes: &[u8]| from_wire::<Fragment>(bytes).map(|own| output(&own));
+    let decode = |bytes: &[u8]| from_wire::<Fragment>(bytes).map(|decoded| output(&decoded));
     assert!(output(&fragment()).contains("Text(\"a\")"));
     crate::values::case(format::FRAGMENT, output(&fragment()), |_| encoded(), decode)
 }
@@ -56,7 +56,7 @@ fn output(fragment: &Fragment) -> String {
 fn a_fragment_with_an_unknown_name_is_refused() {
     for name in ["Compare", "Probe", "nulls_first", "residual"].map(str::as_bytes) {
         let mut bytes = encoded();
-        let at = bytes.windows(name.len()).position(|own| own == name).unwrap();
+        let at = bytes.windows(name.len()).position(|window| window == name).unwrap();
         bytes[at] = b'x';
         assert!(from_wire::<Fragment>(&bytes).is_err());
     }

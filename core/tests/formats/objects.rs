@@ -106,21 +106,22 @@ pub(crate) fn table(mut table: TableDescriptor) -> TableDescriptor {
 }
 
 fn partitioned(table: TableDescriptor) -> TableDescriptor {
-    let column = table.columns.partition_point(|own| own.id < 1) as u16;
+    let column = table.columns.partition_point(|column| column.id < 1) as u16;
     let key = shardforge_core::planner::catalog::descriptor::IndexColumn {
         column,
         descending: false,
         nulls_first: false,
     };
-    let mut own = Partitioning::new(PartitionStrategy::Range, vec![key], IndexOptions::default());
-    own.add(
+    let mut partitioning =
+        Partitioning::new(PartitionStrategy::Range, vec![key], IndexOptions::default());
+    partitioning.add(
         16_443,
         PartitionBound::Range(vec![RangeEnd::Min], vec![RangeEnd::Value(Datum::Int8(5))]),
     );
-    own.key.options.expressions.push(("1".into(), DataType::Int4));
+    partitioning.key.options.expressions.push(("1".into(), DataType::Int4));
     let parent =
         Some(ParentTable { oid: 16_444, copies: [(16_445, 16_441)].into(), is_reordered: false });
-    TableDescriptor { partitioning: Some(Box::new(own)), parent, ..table }
+    TableDescriptor { partitioning: Some(Box::new(partitioning)), parent, ..table }
 }
 
 pub(crate) fn domain(ty: &TypeDescriptor) -> TypeDescriptor {
@@ -232,7 +233,8 @@ pub(crate) fn terms() -> Case {
         (3926, "[-5,300)"),
         (3906, "(1.5,)"),
     ];
-    let (zone, mut all) = (Zone::default(), Vec::new());
+    let zone = Zone::default();
+    let mut all = Vec::new();
     for (oid, text) in values {
         let ty = DataType::from_oid(oid, -1).unwrap();
         let value =

@@ -418,10 +418,14 @@ fn sequence() -> SequenceDescriptor {
 }
 
 fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
-    let (database, owner, schema) = (5, 10, "app".to_owned());
+    let database = 5;
+    let owner = 10;
+    let schema = "app".to_owned();
     let label = |oid, place, text: &str| EnumLabel { oid, place, text: text.into() };
     let labels = vec![label(16_412, 1 << 63, "sad"), label(16_413, (1 << 63) + 5, "happy")];
-    let (oid, array_oid, name) = (16_410, 16_411, "mood".to_owned());
+    let oid = 16_410;
+    let array_oid = 16_411;
+    let name = "mood".to_owned();
     let definition = EnumType { oid, array_oid, schema: schema.clone(), name, labels };
     let mood = DataType::Enum(Arc::new(definition.clone()));
     let field = |name: &str, ty| ViewField { name: name.to_owned(), ty };
@@ -467,7 +471,8 @@ fn comment() -> CommentDescriptor {
 }
 
 fn extension() -> ExtensionDescriptor {
-    let (name, schema) = ("uuid-ossp".to_owned(), "public".to_owned());
+    let name = "uuid-ossp".to_owned();
+    let schema = "public".to_owned();
     let (dependents, members) = Default::default();
     ExtensionDescriptor { oid: 16_430, database: 5, name, schema, dependents, members }
 }

@@ -170,7 +170,8 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
         repeated("a:* & ", 300) + "!b",
     ];
     let short = "::/0|255.255.255.255|ffffffffffff|-92233720368547758|23:59+15|[0]|english|english_stem|FFFFFFFF/FFFFFFFF|empty|(,)|[0,9223372036854775807)|a|$.**";
-    let (ty, zone) = (DataType::from_oid(oid, -1).unwrap(), Zone::utc());
+    let ty = DataType::from_oid(oid, -1).unwrap();
+    let zone = Zone::utc();
     long.iter()
         .map(String::as_str)
         .chain(short.split('|'))

@@ -23,7 +23,8 @@ fn largest_cycle<'a>(files: impl Iterator<Item = (&'a Path, String)>) -> Vec<Str
     }
     let mut reached = BTreeMap::new();
     for start in imports.keys() {
-        let (mut found, mut open) = (BTreeSet::new(), vec![start]);
+        let mut found = BTreeSet::new();
+        let mut open = vec![start];
         while let Some(module) = open.pop() {
             for target in &imports[module] {
                 let file = imports.keys().rfind(|file| target.starts_with(file));
@@ -44,7 +45,8 @@ fn largest_cycle<'a>(files: impl Iterator<Item = (&'a Path, String)>) -> Vec<Str
 
 #[test]
 fn the_executor_has_no_large_import_cycle() {
-    let (root, mut files) = (workspace().join("core/execute/src"), Vec::new());
+    let root = workspace().join("core/execute/src");
+    let mut files = Vec::new();
     rust_files(&root, &mut files);
     let cycle = largest_cycle(files.iter().map(|path| {
         (

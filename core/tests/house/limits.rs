@@ -43,8 +43,8 @@ fn constants(path: &str, text: &str) -> Vec<String> {
     let lines = text.lines().take_while(|line| *line != "mod tests {");
     let mut found = Vec::new();
     for line in lines.filter(|line| !line.trim_start().starts_with("//")) {
-        let own = line.split_once("const ").and_then(|(_, rest)| numeric(rest));
-        found.extend(own.map(|name| format!("{path} {name}")));
+        let constant = line.split_once("const ").and_then(|(_, rest)| numeric(rest));
+        found.extend(constant.map(|name| format!("{path} {name}")));
         let used = line.split("limit::").skip(1).filter_map(|rest| words(rest).next());
         found.extend(used.map(|name| format!("base/src/limit.rs {name}")));
     }
@@ -53,7 +53,8 @@ fn constants(path: &str, text: &str) -> Vec<String> {
 
 /// Returns the path below a folder and the text of each source file in it.
 fn sources(folder: &str) -> impl Iterator<Item = (String, String)> {
-    let (root, mut files) = (workspace().join(folder), Vec::new());
+    let root = workspace().join(folder);
+    let mut files = Vec::new();
     rust_files(&root, &mut files);
     files.into_iter().map(move |path| {
         let below = path.strip_prefix(&root).expect("below the root").display().to_string();
@@ -64,19 +65,24 @@ fn sources(folder: &str) -> impl Iterator<Item = (String, String)> {
 #[test]
 fn each_limit_is_drawn_or_fixed_for_a_reason() {
     let simulator: String = sources("io-sim/harness/src").map(|(_, text)| text).collect();
-    let (drawn, mut found) = (BTreeSet::from_iter(words(&simulator)), BTreeSet::new());
+    let drawn = BTreeSet::from_iter(words(&simulator));
+    let mut found = BTreeSet::new();
     for (path, text) in sources("core") {
-        if STATEFUL.iter().any(|own| path.starts_with(own))
-            && !SKIPPED.iter().any(|own| path.contains(own))
+        if STATEFUL.iter().any(|prefix| path.starts_with(prefix))
+            && !SKIPPED.iter().any(|skipped_part| path.contains(skipped_part))
         {
             found.extend(constants(&path, &text));
         }
-        for (_, name) in CONFIGURATIONS.iter().filter(|(own, _)| *own == path) {
+        for (_, name) in
+            CONFIGURATIONS.iter().filter(|(configuration_path, _)| *configuration_path == path)
+        {
             let (_, body) = text.split_once(&format!("struct {name} {{")).expect("it exists");
             let lines = body.lines().take_while(|line| *line != "}");
             let fields = lines.filter_map(|line| numeric(line.strip_prefix("    pub ")?));
             found.extend(
-                fields.filter(|own| !drawn.contains(own)).map(|own| format!("{path} {own}")),
+                fields
+                    .filter(|field| !drawn.contains(field))
+                    .map(|field| format!("{path} {field}")),
             );
         }
     }
@@ -87,7 +93,8 @@ fn each_limit_is_drawn_or_fixed_for_a_reason() {
             fixed.extend(words(names).map(|name| format!("{path} {name}")));
         }
     }
-    let (new, gone) = (&found - &fixed, &fixed - &found);
+    let new = &found - &fixed;
+    let gone = &fixed - &found;
     assert!(new.is_empty(), "make these knobs, or add them to fixed_limits.txt: {new:#?}");
     assert!(gone.is_empty(), "remove these from fixed_limits.txt: {gone:#?}");
 }

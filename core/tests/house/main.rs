@@ -78,7 +78,8 @@ impl Inspector {
     /// Checks an import of `target`, a module path below the crate.
     fn check_target(&mut self, target: &[String], line: usize, published: bool) {
         self.targets.push(target.to_vec());
-        let (ours, theirs) = (self.module.first().cloned(), target.first().cloned());
+        let ours = self.module.first().cloned();
+        let theirs = target.first().cloned();
         let (Some(ours), Some(theirs)) = (ours, theirs) else { return };
         if ours != theirs {
             if published && layer(self.layers, &theirs).is_some() {
@@ -142,7 +143,8 @@ impl Inspector {
     }
 
     fn check_length(&mut self, name: &str, block: &syn::Block) {
-        let (start, end) = (block.span().start().line, block.span().end().line);
+        let start = block.span().start().line;
+        let end = block.span().end().line;
         let lines = end + 1 - start;
         if FUNCTION_LINES_MAX < lines && self.test_depth == 0 {
             self.violation(start, format!("function {name} has {lines} lines"));
@@ -318,7 +320,8 @@ fn every_crate_of_the_core_is_checked() {
 fn the_core_keeps_the_rules() {
     let mut violations = BTreeMap::new();
     for (folder, layers) in CRATES {
-        let (root, mut files) = (workspace().join(folder), Vec::new());
+        let root = workspace().join(folder);
+        let mut files = Vec::new();
         rust_files(&root, &mut files);
         assert!(20 < files.len(), "the sources of {folder} were not found");
         for path in files {

@@ -23,14 +23,16 @@ struct Names {
 impl Names {
     fn add(&mut self, tokens: TokenStream) {
         let mut tokens = tokens.into_iter().peekable();
-        let (mut is_public, mut declares) = (false, false);
+        let mut is_public = false;
+        let mut declares = false;
         while let Some(token) = tokens.next() {
             match token {
                 TokenTree::Punct(punct) if punct.as_char() == '#' => {
                     let Some(TokenTree::Group(attribute)) = tokens.peek() else { continue };
                     let text = attribute.stream().to_string().replace(' ', "");
                     // The signature of an SQL function uses types and options.
-                    let (is_test, is_signature) = (text == "cfg(test)", text.starts_with("sql("));
+                    let is_test = text == "cfg(test)";
+                    let is_signature = text.starts_with("sql(");
                     if attribute.delimiter() == Delimiter::Bracket && is_test {
                         skip_item(&mut tokens);
                     } else if attribute.delimiter() == Delimiter::Bracket && !is_signature {
@@ -84,7 +86,8 @@ fn names_of(text: &str) -> Names {
 #[test]
 fn public_items_are_used() {
     let workspace = workspace();
-    let (mut declared, mut used) = (BTreeMap::new(), BTreeMap::<String, usize>::new());
+    let mut declared = BTreeMap::new();
+    let mut used = BTreeMap::<String, usize>::new();
     for folder in ["core", "proto", "io-real", "io-sim", "sim-tests", "benches", "fuzz"] {
         let mut files = Vec::new();
         rust_files(&workspace.join(folder), &mut files);

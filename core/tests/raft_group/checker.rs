@@ -178,7 +178,8 @@ impl Checker {
         term_of: impl Fn(u64) -> Option<u64>,
     ) {
         let index = |at: Option<LogPosition>| at.map(|at| at.index);
-        let (committed, applied) = (index(status.committed), index(status.applied));
+        let committed = index(status.committed);
+        let applied = index(status.applied);
         assert!(applied <= committed, "{node} applied {applied:?}, committed is {committed:?}");
         if let Some((term, commit, done)) = self.last.get(&node) {
             assert!(*term <= status.term, "{node}: term went back from {term} to {}", status.term);

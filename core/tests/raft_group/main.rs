@@ -29,7 +29,8 @@ fn run(plan: Plan) -> Summary {
 /// have ended.
 #[test]
 fn invariants_of_raft_hold_under_faults() {
-    let (base, seeds) = (number("RAFT_BASE", 1), number("RAFT_SEEDS", 12));
+    let base = number("RAFT_BASE", 1);
+    let seeds = number("RAFT_SEEDS", 12);
     let mut total = Summary::default();
     for seed in base..base + seeds {
         let ran = catch_unwind(AssertUnwindSafe(|| run(Plan::faulty(seed))));

@@ -27,7 +27,8 @@ fn reopened(terms: &[u64], applied: LogPosition) -> [Option<LogPosition>; 2] {
     };
     let mut log =
         RecoveredLog { entries: (0..).zip(terms).map(blank).collect(), ..Default::default() };
-    let (disk, machine) = (Rc::new(Disk::default()), Rc::new(Machine::default()));
+    let disk = Rc::new(Disk::default());
+    let machine = Rc::new(Machine::default());
     machine.state.borrow_mut().position = Some(applied);
     machine.flushed.borrow_mut().position = Some(applied);
     let ports = Ports {

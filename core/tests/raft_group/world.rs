@@ -294,7 +294,8 @@ impl World {
     /// Processes the appends, messages and results of a node. Returns whether there were none.
     fn drain(&mut self, at: usize) -> bool {
         let node = &self.nodes[at];
-        let (id, life) = (node.id, node.life);
+        let id = node.id;
+        let life = node.life;
         let batches = std::mem::take(&mut *node.disk.taken.borrow_mut());
         let messages = std::mem::take(&mut *node.outbox.0.borrow_mut());
         let learned = std::mem::take(&mut *node.learned.borrow_mut());
@@ -550,7 +551,8 @@ impl World {
                 node.id
             );
         }
-        let (acknowledged, commands) = (self.summary.acknowledged, self.commands);
+        let acknowledged = self.summary.acknowledged;
+        let commands = self.commands;
         self.trace(&[acknowledged, commands]);
     }
 }

@@ -239,7 +239,9 @@ impl Group {
 
     fn propose(&mut self, at: usize, text: &str) {
         let Some((stepper, group)) = &self.nodes[at].alive else { panic!("{} is down", name(at)) };
-        let (group, output, text) = (group.clone(), Rc::clone(&self.output), text.to_owned());
+        let group = group.clone();
+        let output = Rc::clone(&self.output);
+        let text = text.to_owned();
         let term = group.term();
         stepper.handle().spawn_detached(async move {
             let line = match group.propose(term, Bytes::from(text.clone())).await {
@@ -254,7 +256,8 @@ impl Group {
 
     fn read(&mut self, at: usize) {
         let Some((stepper, group)) = &self.nodes[at].alive else { panic!("{} is down", name(at)) };
-        let (group, output) = (group.clone(), Rc::clone(&self.output));
+        let group = group.clone();
+        let output = Rc::clone(&self.output);
         stepper.handle().spawn_detached(async move {
             let line = match group.read_index().await {
                 Ok(()) => format!("{} reads at {}", name(at), place(group.applied())),

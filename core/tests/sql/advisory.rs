@@ -21,7 +21,8 @@ fn is_free(world: &mut World, client: &Client) -> bool {
 #[test]
 fn a_session_holds_a_lock_as_often_as_it_has_taken_it() {
     let mut world = World::new();
-    let (holder, other) = (world.client(), world.client());
+    let holder = world.client();
+    let other = world.client();
     for _ in 0..2 {
         assert_eq!(world.query(&holder, "select pg_advisory_lock(7)"), "\nSELECT 1\n");
     }
@@ -73,7 +74,8 @@ fn locks_end_with_what_they_belong_to() {
 #[test]
 fn keys_and_modes_exclude_as_in_postgresql() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     let taken = "select pg_try_advisory_lock(1), pg_try_advisory_lock(0, 1), \
                  pg_try_advisory_lock_shared(2), pg_try_advisory_lock(-1, 5)";
     assert_eq!(world.query(&one, taken), "t|t|t|t\nSELECT 1\n", "a bigint is never a pair");
@@ -95,7 +97,8 @@ fn keys_and_modes_exclude_as_in_postgresql() {
 #[test]
 fn a_wait_ends_with_an_unlock_a_timeout_or_a_deadlock() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "select pg_advisory_lock(1)");
     send_waiting(&mut world, &two, "select pg_advisory_lock(1)");
     world.query(&one, "select pg_advisory_unlock(1)");
@@ -124,7 +127,8 @@ fn a_wait_ends_with_an_unlock_a_timeout_or_a_deadlock() {
 #[test]
 fn a_deadlock_of_a_row_and_an_advisory_lock_is_found() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create table t (a int primary key, b int); insert into t values (1, 1)");
     for first in ["begin; select pg_advisory_xact_lock(1)", "select pg_advisory_lock(1); begin"] {
         world.query(&one, first);
@@ -143,7 +147,8 @@ fn a_deadlock_of_a_row_and_an_advisory_lock_is_found() {
 #[test]
 fn a_lock_shows_what_its_last_holder_has_committed() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create table t (a int); insert into t values (1)");
     world.query(&one, "begin; select pg_advisory_xact_lock(1)");
     send_waiting(&mut world, &two, "begin; select pg_advisory_xact_lock(1)");
@@ -156,7 +161,8 @@ fn a_lock_shows_what_its_last_holder_has_committed() {
 #[test]
 fn a_partial_rollback_releases_only_the_later_locks_of_the_transaction() {
     let mut world = World::new();
-    let (holder, other) = (world.client(), world.client());
+    let holder = world.client();
+    let other = world.client();
     for (sql, is_released) in [
         ("savepoint s; select LOCK; rollback to s", true),
         ("savepoint s; select LOCK; select 1 / 0", true),

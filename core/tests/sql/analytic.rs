@@ -33,8 +33,8 @@ const SHAPES: [&str; 18] = [
 
 fn check_seed(seed: u64, missing: &mut BTreeSet<&str>) {
     let mut random = Generator::new(seed);
-    let (shards, budget) =
-        (if seed.is_multiple_of(5) { 16 } else { 1 }, [300, 4_000, 64 << 20][seed as usize % 3]);
+    let shards = if seed.is_multiple_of(5) { 16 } else { 1 };
+    let budget = [300, 4_000, 64 << 20][seed as usize % 3];
     let mut world = if seed % 7 == 6 {
         World::new()
     } else {
@@ -97,7 +97,8 @@ fn check_seed(seed: u64, missing: &mut BTreeSet<&str>) {
 #[test]
 fn random_queries_equal_the_naive_interpreter() {
     let seeds = std::env::var("QUERY_SEEDS").unwrap_or("0..40".to_owned());
-    let ((first, end), mut missing) = (seeds.split_once("..").unwrap(), BTreeSet::from(SHAPES));
+    let (first, end) = seeds.split_once("..").unwrap();
+    let mut missing = BTreeSet::from(SHAPES);
     // The stack has the size of that of the server's thread.
     stacker::grow(64 << 20, || {
         (first.parse().unwrap()..end.parse().unwrap())
@@ -209,7 +210,8 @@ fn small_inputs_keep_their_strings() {
         (0..8).map(|_| allocation_counter::measure(&mut run).count_total).min().unwrap()
     };
     for items in ["c", "DISTINCT c"] {
-        let (sorted, plain) = (allocations(items, "ORDER BY c"), allocations("c", ""));
+        let sorted = allocations(items, "ORDER BY c");
+        let plain = allocations("c", "");
         let added = sorted - plain;
         println!("{items}: {plain} + {added} allocations");
         assert!(added < 200);

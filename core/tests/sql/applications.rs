@@ -8,7 +8,8 @@ fn the_second_of_two_conflicting_rows_waits_and_fails() {
         [("exclude using gist (r with &&)", "23P01"), ("unique (r) deferrable", "23505")]
     {
         let mut world = World::new();
-        let (first, second) = (world.client(), world.client());
+        let first = world.client();
+        let second = world.client();
         world.query(&first, &format!("create table t (r int4range, {key})"));
         let insert = "begin isolation level repeatable read; insert into t values ('[1,5)')";
         world.query(&first, insert);
@@ -31,7 +32,8 @@ fn do_nothing_waits_for_the_writer_of_an_overlapping_row() {
         ("repeatable read", "commit", "INSERT 0 0"),
     ] {
         let mut world = World::new();
-        let (first, second) = (world.client(), world.client());
+        let first = world.client();
+        let second = world.client();
         world.query(&first, "create table t (r int4range, exclude using gist (r with &&))");
         world.query(&first, "begin isolation level read committed; insert into t values ('[1,5)')");
         world.query(&second, &format!("begin isolation level {level}"));
@@ -45,7 +47,8 @@ fn do_nothing_waits_for_the_writer_of_an_overlapping_row() {
 #[test]
 fn a_terminated_session_rolls_back() {
     let mut world = World::new();
-    let (victim, other) = (world.client(), world.client());
+    let victim = world.client();
+    let other = world.client();
     world.query(&victim, "create table t (a int)");
     world.query(&victim, "begin; insert into t values (1); lock t");
     let terminate =
@@ -132,7 +135,8 @@ fn a_statement_that_fails_leaves_no_setting_behind() {
 #[test]
 fn a_terminated_statement_is_not_reported_as_cancelled() {
     let mut world = World::new();
-    let (victim, other) = (world.client(), world.client());
+    let victim = world.client();
+    let other = world.client();
     world.query(&other, "select pg_advisory_lock(1)");
     send_waiting(&mut world, &victim, "select pg_advisory_lock(1)");
     world.query(

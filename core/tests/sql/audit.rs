@@ -14,11 +14,13 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Returns a node, a superuser's client and one of the role `m`.
 fn start() -> (World, Client, Client) {
     let mut world = World::new();
-    let (su, m) = (world.client(), world.silent_client());
+    let su = world.client();
+    let m = world.silent_client();
     let setup = "create role m login; create role x; create schema m authorization m;
         create table t (a int primary key, b text)";
     assert!(!world.query(&su, setup).contains("ERROR"));
-    let (user, database) = ("m".to_owned(), "postgres".to_owned());
+    let user = "m".to_owned();
+    let database = "postgres".to_owned();
     m.send(ClientRequest::Startup { user, database, parameters: Vec::new() });
     assert_eq!(new_replies(&mut world, &m), "");
     world.audit.clear();

@@ -189,7 +189,8 @@ fn the_evaluation_of_one_row_pauses_and_meets_its_timeout() {
         format!("select 1 where {}", repeated(&format!("{term} = #"), " or ", 1_000)),
     ] {
         (world.is_work_timed, world.longest_turn) = (true, 0);
-        let (began, before) = (world.now(), work::total());
+        let began = world.now();
+        let before = work::total();
         assert_fails(&mut world, &client, &sql, "57014");
         assert!(Duration::from_millis(30) <= world.now().since(began));
         assert!(work::total() - before < 500_000, "{} units", work::total() - before);
@@ -439,7 +440,8 @@ fn a_regular_expression_that_is_refused_is_charged() {
 fn each_action_of_alter_table_is_charged_for_the_size_of_the_table() {
     let (mut world, client) = start();
     world.query(&client, "create table t (k int primary key)");
-    let (sql, before) = (repeated("add c# int", ", ", 600), work::total());
+    let sql = repeated("add c# int", ", ", 600);
+    let before = work::total();
     assert_eq!(world.query(&client, &format!("alter table t {sql}")), "ALTER TABLE\n");
     assert!(600 * 600 < work::total() - before);
 }
@@ -514,7 +516,8 @@ fn a_system_view_pauses_between_the_views_that_it_binds() {
         (world.is_work_timed, world.longest_turn) = (true, 0);
         let before = work::total();
         world.query(&client, &format!("select count(*) from {name}"));
-        let (turn, all) = (world.longest_turn, work::total() - before);
+        let turn = world.longest_turn;
+        let all = work::total() - before;
         assert!(2 * turn < all, "{name}: a turn of {turn} of {all} units");
     }
 }

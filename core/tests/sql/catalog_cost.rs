@@ -39,7 +39,8 @@ fn the_work_of_a_schema_change_does_not_grow_with_the_catalog() {
 #[test]
 fn a_changed_type_reaches_the_objects_that_contain_it() {
     let mut world = World::new();
-    let (client, other) = (world.client(), world.client());
+    let client = world.client();
+    let other = world.client();
     let mut run = |client, sql| {
         let answer = world.query(client, sql);
         assert!(!answer.contains("ERROR"), "{sql}: {answer}");

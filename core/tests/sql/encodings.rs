@@ -29,7 +29,8 @@ fn rows(world: &mut World, client: &Client, requests: Vec<ClientRequest>) -> Vec
 #[test]
 fn statements_and_results_have_the_encoding_of_the_client() {
     let mut world = World::new();
-    let (latin, plain) = (world.client_with(&[("client_encoding", "latin1")]), world.client());
+    let latin = world.client_with(&[("client_encoding", "latin1")]);
+    let plain = world.client();
     // The bytes of the second value are valid UTF-8 too.
     let inserts = [&b"create table t as select '\xe4' a"[..], b"insert into t values ('\xc3\xa4')"];
     rows(&mut world, &latin, inserts.map(query).into());
@@ -59,7 +60,8 @@ fn parameters_are_converted_in_both_formats() {
         ),
         ("select $1::bytea", 1, b"\x80\x81".to_vec(), b"\x80\x81".to_vec()),
     ] {
-        let (name, sql) = (String::new, sql.to_owned());
+        let name = String::new;
+        let sql = sql.to_owned();
         let batch = vec![
             ClientRequest::Parse { name: name(), sql, parameter_types: Vec::new() },
             ClientRequest::Bind {
@@ -79,7 +81,8 @@ fn parameters_are_converted_in_both_formats() {
 #[test]
 fn a_character_of_copy_may_span_messages_and_end_in_a_backslash() {
     let mut world = World::new();
-    let (japanese, plain) = (world.client_with(&[("client_encoding", "sjis")]), world.client());
+    let japanese = world.client_with(&[("client_encoding", "sjis")]);
+    let plain = world.client();
     let line = b"\x95\\n\t\x83\\\n";
     let mut requests = vec![query(b"create table t (a text, b text); copy t from stdin")];
     requests.extend(line.map(|byte| ClientRequest::CopyData(vec![byte].into())));

@@ -80,8 +80,8 @@ impl World {
 
     pub fn as_configured(config: CoreConfig) -> Self {
         shardforge_core::probe::enable_invariants();
-        let cells =
-            std::env::var("SHARDFORGE_TEST_CELLS").map_or(config.cells, |own| own.parse().unwrap());
+        let cells = std::env::var("SHARDFORGE_TEST_CELLS")
+            .map_or(config.cells, |count| count.parse().unwrap());
         let config = CoreConfig { single_node: true, cells, ..config };
         let cell = |id| SessionCell::new(CellId(id), cells, Seed(7), now_at(Mono::ZERO));
         let node = Node::new(NodeId::machine(1), config, Seed(7), now_at(Mono::ZERO));
@@ -122,7 +122,9 @@ impl World {
                 if matches!(input, Input::ClientDrained { .. }) {
                     until = self.now + QUIET;
                 }
-                let cell = input.session().map_or(0, |own| own.0 as usize % (self.cells.len() + 1));
+                let cell = input
+                    .session()
+                    .map_or(0, |session| session.0 as usize % (self.cells.len() + 1));
                 self.handle(cell, input);
             } else if self.node.has_background() {
                 self.handle(0, Input::BackgroundTurn);
@@ -138,8 +140,8 @@ impl World {
     fn fire_timer(&mut self, until: Mono) -> bool {
         let all =
             [self.node.deadline()].into_iter().chain(self.cells.iter().map(SessionCell::deadline));
-        let due = all.zip(0..).filter_map(|(own, cell)| Some((own?.at, cell))).min();
-        let Some((at, cell)) = due.filter(|own| own.0 <= until) else { return false };
+        let due = all.zip(0..).filter_map(|(deadline, cell)| Some((deadline?.at, cell))).min();
+        let Some((at, cell)) = due.filter(|timer| timer.0 <= until) else { return false };
         self.now = self.now.max(at);
         self.handle(cell, Input::DeadlineReached);
         true
@@ -352,7 +354,8 @@ pub fn render(replies: &[ClientReply]) -> String {
 
 /// Formats rows as lines.
 pub fn row_texts(rows: &DataRows) -> String {
-    let (mut out, mut start) = (String::new(), 0);
+    let mut out = String::new();
+    let mut start = 0;
     for end in &rows.ends {
         let end = usize::try_from(*end).unwrap();
         out.push_str(&columns(&rows.bytes[start..end]).join("|"));

@@ -114,7 +114,8 @@ impl Twins {
     /// Returns a random sort order and its columns. Other columns may differ between rows that are equal in
     /// this order.
     fn order(&mut self) -> (String, String) {
-        let (mut keys, mut columns) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut columns = Vec::new();
         let all_down = self.rng.chance(0.5);
         for _ in 0..=self.rng.below(3) {
             let column = self.column();
@@ -183,9 +184,12 @@ impl Twins {
     fn ordered_queries(&mut self, count: usize) {
         for _ in 0..count {
             let (order, columns) = self.order();
-            let (conditions, limit) = (self.conditions(), self.limit());
+            let conditions = self.conditions();
+            let limit = self.limit();
             self.compare(&format!("select {columns} from @{conditions} order by {order}{limit}"));
-            let (low, high, conditions) = (self.column(), self.column(), self.conditions());
+            let low = self.column();
+            let high = self.column();
+            let conditions = self.conditions();
             self.compare(&format!("select min({low}), max({high}) from @{conditions}"));
         }
     }
@@ -196,8 +200,10 @@ impl Twins {
             .rng
             .pick(&[("g", "id"), ("b", "a"), ("a", "b"), ("n", "id"), ("f", "g")])
             .unwrap();
-        let (v, w, u, op) =
-            (self.value(x), self.value(y), self.value(x), *self.rng.pick(&["<", ">"]).unwrap());
+        let v = self.value(x);
+        let w = self.value(y);
+        let u = self.value(x);
+        let op = *self.rng.pick(&["<", ">"]).unwrap();
         let [c, d, e] = [(); 3].map(|()| self.condition());
         match self.rng.below(13) {
             0 => format!("({x}, {y}) {op} ({v}, {w})"),
@@ -220,8 +226,11 @@ impl Twins {
     fn rewritten(&mut self, count: usize) -> String {
         let mut plans = String::new();
         for _ in 0..count {
-            let ((order, columns), limit, key) = (self.order(), self.limit(), self.column());
-            let (test, simple) = (self.compound(), self.condition());
+            let (order, columns) = self.order();
+            let limit = self.limit();
+            let key = self.column();
+            let test = self.compound();
+            let simple = self.condition();
             let test = if self.rng.chance(0.3) { format!("{test} and {simple}") } else { test };
             let set = *self.rng.pick(&["union", "union all", "except", "intersect all"]).unwrap();
             let kind = *self.rng.pick(&["left", "right", "full"]).unwrap();
@@ -318,7 +327,8 @@ fn rewrites_for_indexes_keep_the_rows() {
 /// Creates a table with five rows, and two clients.
 fn small() -> (World, Client, Client) {
     let mut world = World::new();
-    let (one, other) = (world.client(), world.client());
+    let one = world.client();
+    let other = world.client();
     world.query(&one, "create table t (id int primary key, a int)");
     world.query(&one, "create index t_a on t (a)");
     world.query(&one, "insert into t values (1, 5), (2, 4), (3, 3), (4, 2), (5, 1)");
@@ -386,7 +396,8 @@ fn a_scan_of_many_shards_reads_each_row_about_once() {
         (work::total() - before, rows)
     };
     for tenants in [8_000, 8] {
-        let (one, many) = (units(1, tenants), units(16, tenants));
+        let one = units(1, tenants);
+        let many = units(16, tenants);
         assert_eq!(one.1, many.1);
         assert!(many.0 < 2 * one.0, "{} units with 16 shards, {} with one", many.0, one.0);
     }

@@ -114,8 +114,8 @@ fn an_inverted_index_finds_what_a_scan_finds() {
             assert!(!answer.contains("ERROR"), "{sql}\n{answer}");
             answer
         };
-        let (rng, insert) =
-            (&mut Rng::new(seed), "insert into t values (<row>), (<row>) on conflict do nothing");
+        let rng = &mut Rng::new(seed);
+        let insert = "insert into t values (<row>), (<row>) on conflict do nothing";
         (0..60).for_each(|_| drop(ask(&drawn(insert, rng))));
         ask(INDEXES);
         let changes = [
@@ -154,15 +154,16 @@ fn a_value_with_too_many_terms_is_found() {
 
 #[test]
 fn an_exclusion_constraint_refuses_exactly_the_overlapping_ranges() {
-    let (mut world, mut rng) =
-        (World::with(CoreConfig { initial_shard_count: 4, ..CoreConfig::default() }), Rng::new(5));
+    let mut world = World::with(CoreConfig { initial_shard_count: 4, ..CoreConfig::default() });
+    let mut rng = Rng::new(5);
     let client = world.client();
     world.query(
         &client,
         "create table b (room int, r numrange, exclude using gist (room with =, r with &&))",
     );
     for round in 0..600 {
-        let (room, low) = (rng.below(2), rng.below(200) as i64 - 100);
+        let room = rng.below(2);
+        let low = rng.below(200) as i64 - 100;
         let ends = [low, low + *rng.pick(&[0, 1, 1, 2, 3, 40]).unwrap()]
             .map(|end| if rng.chance(0.02) { "null".into() } else { end.to_string() });
         let range = format!(
@@ -170,10 +171,10 @@ fn an_exclusion_constraint_refuses_exactly_the_overlapping_ranges() {
             ends.join(", "),
             rng.pick(&["[)", "[]", "()", "(]"]).unwrap()
         );
-        let [searched, scanned] = ["r", "r * r"].map(|own| {
+        let [searched, scanned] = ["r", "r * r"].map(|operand| {
             world.query(
                 &client,
-                &format!("select count(*) from b where room + 0 = {room} and {own} && {range}"),
+                &format!("select count(*) from b where room + 0 = {room} and {operand} && {range}"),
             )
         });
         assert_eq!(searched, scanned, "{range}");

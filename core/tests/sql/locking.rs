@@ -9,7 +9,8 @@ fn world(level: &str) -> (World, Client, Client) {
     let mut world = World::new();
     let option = format!("-c default_transaction_isolation={}", level.replace(' ', "\\ "));
     let options = [("options", option.as_str())];
-    let (first, second) = (world.client_with(&options), world.client_with(&options));
+    let first = world.client_with(&options);
+    let second = world.client_with(&options);
     let table = "create table t (a int primary key, b int, c int); create index on t (c); \
                  insert into t values (1, 10, 100), (2, 20, 200), (3, 30, 300)";
     assert!(world.query(&first, table).ends_with("INSERT 0 3\n"));
@@ -273,13 +274,16 @@ fn a_statement_chooses_addresses_again_if_their_rows_change() {
         for key in ["int", "int primary key", "text primary key"] {
             world
                 .query(&first, &format!("drop table if exists q; create table q (a {key}, n int)"));
-            for (sql, change) in statements.iter().flat_map(|sql| changes.map(|own| (sql, own))) {
+            for (sql, change) in
+                statements.iter().flat_map(|sql| changes.map(|change| (sql, change)))
+            {
                 world.query(
                     &first,
                     "delete from q; insert into q values ('1', 0), ('2', 0), ('3', 0)",
                 );
                 world.query(&first, &format!("begin; {change}"));
-                let (sql, mut answer) = (format!("{sql} returning a"), String::new());
+                let sql = format!("{sql} returning a");
+                let mut answer = String::new();
                 if sql.contains("skip locked") {
                     answer = world.query(&second, &sql);
                 } else {

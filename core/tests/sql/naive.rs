@@ -135,14 +135,13 @@ impl Generator {
 
     /// Changes a table, and returns the statement.
     pub fn change(&mut self) -> String {
-        let (at, id, value, deletes) = (
-            self.rng.below(self.tables.len() as u64) as usize,
-            Some(self.rng.below(45) as i64),
-            self.value(12),
-            self.rng.chance(0.3),
-        );
+        let at = self.rng.below(self.tables.len() as u64) as usize;
+        let id = Some(self.rng.below(45) as i64);
+        let value = self.value(12);
+        let deletes = self.rng.chance(0.3);
         let Relation { sql, rows, columns } = &mut self.tables[at];
-        let (key, new) = (Kind::Integer.literal(id), Kind::Integer.literal(value));
+        let key = Kind::Integer.literal(id);
+        let new = Kind::Integer.literal(value);
         match rows.iter().position(|row| row[0] == id) {
             Some(at) if deletes => {
                 rows.remove(at);
@@ -176,8 +175,8 @@ impl Generator {
     }
 
     fn scalar(&mut self, columns: &Columns, kind: Kind) -> (String, Function<i64>) {
-        let ((a, left), (b, right)) =
-            (self.column(columns, 0, kind), self.column(columns, 0, kind));
+        let (a, left) = self.column(columns, 0, kind);
+        let (b, right) = self.column(columns, 0, kind);
         match (self.rng.below(14), kind) {
             (0, _) => (format!("coalesce({a}, {b})"), Rc::new(move |row| left(row).or(right(row)))),
             (1, _) => {
@@ -264,10 +263,10 @@ impl Generator {
     /// Returns a condition between the first `width` columns and the others. It usually has an equality.
     fn link(&mut self, columns: &Columns, width: usize) -> (String, Function<bool>) {
         let kind = Some(self.pick(&columns[width..]).1)
-            .filter(|kind| columns[..width].iter().any(|own| own.1 == *kind))
+            .filter(|kind| columns[..width].iter().any(|column| column.1 == *kind))
             .unwrap_or(Kind::Integer);
-        let ((a, left), (b, right)) =
-            (self.scalar(&columns[..width], kind), self.column(columns, width, kind));
+        let (a, left) = self.scalar(&columns[..width], kind);
+        let (b, right) = self.column(columns, width, kind);
         let equal: (_, Function<bool>) =
             (format!("{a} = {b}"), Rc::new(move |row| Some(left(row)? == right(row)?)));
         match self.rng.below(12) {
@@ -317,12 +316,11 @@ impl Generator {
         for _ in 0..self.pick(&[0, 0, 0, 1, 1, 1, 2, 2, 3, 5 * depth]) {
             let right =
                 if 0 < depth && self.rng.chance(0.1) { self.joins(0) } else { self.source(depth) };
-            let (columns, width) =
-                ([&left.columns[..], &right.columns].concat(), left.columns.len());
-            let ((on, test), kind) = (
-                self.link(&columns, width),
-                self.pick(&["INNER", "INNER", "INNER", "LEFT", "LEFT", "LEFT", "RIGHT", "FULL"]),
-            );
+            let columns = [&left.columns[..], &right.columns].concat();
+            let width = left.columns.len();
+            let (on, test) = self.link(&columns, width);
+            let kind =
+                self.pick(&["INNER", "INNER", "INNER", "LEFT", "LEFT", "LEFT", "RIGHT", "FULL"]);
             let mut rows = Vec::new();
             for row in &left.rows {
                 let before = rows.len();
@@ -350,13 +348,15 @@ impl Generator {
 
     fn subquery(&mut self, outer: &Columns, depth: u32) -> (String, Function<bool>) {
         let inner = self.source(depth);
-        let (columns, width) = ([outer, &inner.columns].concat(), outer.len());
+        let columns = [outer, &inner.columns].concat();
+        let width = outer.len();
         let (on, test) = if self.rng.chance(0.75) {
             self.link(&columns, width)
         } else {
             ("true".to_owned(), Rc::new(|_: &[Value]| Some(true)) as Function<bool>)
         };
-        let (from, negated) = (format!("FROM {} WHERE {on}", inner.sql), self.rng.chance(0.4));
+        let from = format!("FROM {} WHERE {on}", inner.sql);
+        let negated = self.rng.chance(0.4);
         let not = if negated { "NOT" } else { "" };
         match self.rng.below(3) {
             0 => (
@@ -365,8 +365,8 @@ impl Generator {
             ),
             1 => {
                 let kind = self.pick(&inner.columns).1;
-                let ((a, left), (b, right)) =
-                    (self.scalar(outer, kind), self.column(&columns, width, kind));
+                let (a, left) = self.scalar(outer, kind);
+                let (b, right) = self.column(&columns, width, kind);
                 (
                     format!("{a} {not} IN (SELECT {b} {from})"),
                     Rc::new(move |row| {
@@ -404,8 +404,8 @@ impl Generator {
         let Relation { mut sql, columns, mut rows } = self.joins(depth);
         for word in ["WHERE", "AND", "AND"].into_iter().take(self.pick(&[0, 0, 1, 1, 1, 2, 3])) {
             let (condition, test) = if 0 < depth && self.rng.chance(0.5) {
-                let (subquery, other) =
-                    (self.subquery(&columns, depth - 1), self.condition(&columns, 0));
+                let subquery = self.subquery(&columns, depth - 1);
+                let other = self.condition(&columns, 0);
                 match self.rng.below(6) {
                     0 => either(subquery, other),
                     1 => only_if(other, subquery),
@@ -467,10 +467,8 @@ impl Generator {
 
     fn combined(&mut self, left: Relation) -> Relation {
         let right = self.select(0, left.columns.iter().map(|(_, kind)| *kind).collect());
-        let (operator, (all, most)) = (
-            self.pick(&["UNION", "INTERSECT", "EXCEPT"]),
-            self.pick(&[("", 1), ("ALL", usize::MAX)]),
-        );
+        let operator = self.pick(&["UNION", "INTERSECT", "EXCEPT"]);
+        let (all, most) = self.pick(&[("", 1), ("ALL", usize::MAX)]);
         let mut counts = BTreeMap::<_, [usize; 2]>::new();
         for (side, rows) in [left.rows, right.rows].into_iter().enumerate() {
             rows.into_iter().for_each(|row| counts.entry(row).or_default()[side] += 1);
@@ -530,7 +528,8 @@ impl Generator {
                 joined((1..).zip(ways).map(|(at, (way, ..))| format!("{at} {way}")))
             );
             if self.rng.chance(0.5) {
-                let (limit, offset) = (self.rng.below(30) as usize, self.pick(&[0, 0, 3]));
+                let limit = self.rng.below(30) as usize;
+                let offset = self.pick(&[0, 0, 3]);
                 query.sql += &format!("LIMIT {limit} OFFSET {offset} ");
                 query.rows = query.rows.into_iter().skip(offset).take(limit).collect();
             }

@@ -37,15 +37,18 @@ pub fn partitions(rng: &mut Rng, table: &str, has_key: bool) -> String {
 impl Generator {
     /// Returns a condition on one of the inverted expressions of [`INDEXES`].
     pub fn searched(&mut self, columns: &Columns) -> (String, Function<bool>) {
-        let ((a, value), n) = (self.column(columns, 0, Kind::Integer), self.rng.below(6) as i64);
+        let (a, value) = self.column(columns, 0, Kind::Integer);
+        let n = self.rng.below(6) as i64;
         match self.rng.below(3) {
             0 => (
                 format!("(ARRAY[{a}::bigint] && '{{{n}, -1}}')"),
-                Rc::new(move |row| Some(value(row).is_some_and(|own| own == n || own == -1))),
+                Rc::new(move |row| {
+                    Some(value(row).is_some_and(|number| number == n || number == -1))
+                }),
             ),
             1 => (
                 format!("(int8range({a}, {a} + 3) @> {n}::bigint)"),
-                Rc::new(move |row| Some(value(row).is_none_or(|own| (own..own + 3).contains(&n)))),
+                Rc::new(move |row| Some(value(row).is_none_or(|low| (low..low + 3).contains(&n)))),
             ),
             _ => (
                 format!("(('[' || {a}::text || ']')::jsonb @> '[{n}]')"),

@@ -94,7 +94,8 @@ impl Generator {
         let (item, kind, summary) = self.aggregate(&columns);
         let all = (1u64 << columns.len()) - 1;
         let some = self.rng.below(all + 1);
-        let (mut rows, mut sets) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut sets = Vec::new();
         for set in [some, all & !some, self.pick(&[0, all])] {
             let has = |at: &usize| set >> at & 1 == 1;
             sets.push(format!(
@@ -132,15 +133,16 @@ impl Generator {
         });
         let excluded =
             self.pick(&["NO OTHERS", "NO OTHERS", "NO OTHERS", "CURRENT ROW", "GROUP", "TIES"]);
-        let contains = move |own: Place, other: Place| {
+        let contains = move |current_row: Place, other: Place| {
             let distance = match unit {
-                "ROWS" => other.row - own.row,
-                "GROUPS" => other.group - own.group,
-                _ => other.key - own.key,
+                "ROWS" => other.row - current_row.row,
+                "GROUPS" => other.group - current_row.group,
+                _ => other.key - current_row.key,
             };
-            let (is_own, is_peer) = (own.row == other.row, own.group == other.group);
+            let is_own = current_row.row == other.row;
+            let is_peer = current_row.group == other.group;
             // NULL plus or minus an offset is NULL.
-            let are_null = unit == "RANGE" && is_peer && own.key == NULL_KEY;
+            let are_null = unit == "RANGE" && is_peer && current_row.key == NULL_KEY;
             (are_null || (ends[0]..=ends[1]).contains(&distance.clamp(-1_000_000, 1_000_000)))
                 && match excluded {
                     "CURRENT ROW" => !is_own,
@@ -211,7 +213,8 @@ impl Generator {
     /// Appends a window function to the rows of a query.
     pub fn windowed(&mut self, query: Relation) -> Relation {
         let Relation { sql, mut columns, mut rows } = query;
-        let (is_total, is_divided) = (self.rng.chance(0.5), self.rng.chance(0.4));
+        let is_total = self.rng.chance(0.5);
+        let is_divided = self.rng.chance(0.4);
         let (way, sign) = self.pick(&[("", 1), ("DESC NULLS LAST", -1)]);
         let sorted: Vec<_> =
             (0..columns.len()).rev().take(if is_total { usize::MAX } else { 1 }).collect();
@@ -224,7 +227,8 @@ impl Generator {
         for partition in rows.chunk_by(|a, b| !is_divided || a[0] == b[0]) {
             let mut places = Vec::new();
             for (group, peers) in (0..).zip(partition.chunk_by(|a, b| keys(a) == keys(b))) {
-                let (first, key) = (places.len() as i64, keys(&peers[0])[0]);
+                let first = places.len() as i64;
+                let key = keys(&peers[0])[0];
                 places.extend((first..).take(peers.len()).map(|row| Place { row, group, key }));
             }
             results.extend((0..partition.len()).map(|at| value(partition, &places, at)));

@@ -71,7 +71,8 @@ fn a_search_fills_its_limit_in_order() {
 #[test]
 fn each_transaction_searches_its_own_snapshot() {
     let (mut world, writer) = start(4, 1 << 20);
-    let (old, other) = (world.client(), world.client());
+    let old = world.client();
+    let other = world.client();
     for (client, sql, first) in [
         (&writer, "update t set v = '[5,5,5,5]' where id = 1", "1"),
         (&old, "begin isolation level repeatable read", "1"),

@@ -33,17 +33,17 @@ fn an_idle_session_receives_notifications_at_once() {
 #[test]
 fn a_session_receives_its_own_notifications_before_it_is_ready() {
     let (mut world, client, _) = world();
-    let own = |payload: &str| format!("a({payload}) from {FIRST}\n");
+    let notification = |payload: &str| format!("a({payload}) from {FIRST}\n");
     world.query(&client, "listen a");
     client.send(ClientRequest::Query("notify a, '1'".to_owned()));
     world.run();
     let replies = client.take();
-    assert_eq!(render(&replies), format!("NOTIFY\n{}", own("1")));
+    assert_eq!(render(&replies), format!("NOTIFY\n{}", notification("1")));
     let ready = ClientReply::ReadyForQuery(TransactionStatus::Idle);
     assert_eq!(replies.last(), Some(&ready));
     world.query(&client, "unlisten a");
     let both = world.query(&client, "begin; listen a; notify a, '2'; commit");
-    assert_eq!(both, format!("BEGIN\nLISTEN\nNOTIFY\nCOMMIT\n{}", own("2")));
+    assert_eq!(both, format!("BEGIN\nLISTEN\nNOTIFY\nCOMMIT\n{}", notification("2")));
 }
 
 #[test]

@@ -7,7 +7,8 @@ use crate::harness::{Client, World, render};
 
 /// Runs a statement with a parameter in the extended protocol. `format` is 0 for text and 1 for binary.
 fn ask(world: &mut World, client: &Client, sql: &str, value: &str, format: i16) -> String {
-    let (name, parameter_types) = (String::new(), Vec::new());
+    let name = String::new();
+    let parameter_types = Vec::new();
     client.send(ClientRequest::Parse { name, sql: sql.to_owned(), parameter_types });
     client.send(ClientRequest::Bind {
         portal: String::new(),
@@ -25,7 +26,8 @@ fn ask(world: &mut World, client: &Client, sql: &str, value: &str, format: i16) 
 #[test]
 fn temporary_tables_belong_to_their_session() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create temp table t (a int primary key)");
     world.query(&one, "insert into t values (1)");
     assert_eq!(
@@ -47,7 +49,8 @@ fn temporary_tables_belong_to_their_session() {
 #[test]
 fn another_session_can_only_drop_a_temporary_table() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create table p (); create temp table t (a serial primary key) inherits (p)");
     let schema = world.query(&one, "select pg_my_temp_schema()::regnamespace::text");
     let schema = schema.lines().next().unwrap();
@@ -99,7 +102,8 @@ fn enums_are_parameters_in_both_formats() {
 #[test]
 fn a_statement_uses_the_present_search_path() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create schema a; create schema b");
     world.query(&one, "create table a.t (x int); insert into a.t values (1)");
     world.query(&one, "create table b.t (x text, y int); insert into b.t values ('two', 2)");
@@ -116,7 +120,8 @@ fn a_statement_uses_the_present_search_path() {
 #[test]
 fn a_schema_is_not_dropped_while_another_session_creates_a_table_in_it() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create schema s");
     world.query(&one, "begin");
     world.query(&one, "create table s.t (a int)");
@@ -130,7 +135,8 @@ fn a_schema_is_not_dropped_while_another_session_creates_a_table_in_it() {
 #[test]
 fn a_table_is_not_dropped_while_another_session_adds_it_to_an_extension() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create extension unaccent; create table t (a int)");
     world.query(&one, "begin; alter extension unaccent add table t");
     assert_eq!(world.query(&two, "drop table t"), "", "waits");
@@ -239,7 +245,8 @@ fn comments_end_with_their_database() {
     world.query(&client, "create table kept (a int); comment on table kept is 'kept'");
     world.query(&client, "create database d");
     let other = world.silent_client();
-    let (user, database) = ("postgres".to_owned(), "d".to_owned());
+    let user = "postgres".to_owned();
+    let database = "d".to_owned();
     other.send(shardforge_core::sql::protocol::ClientRequest::Startup {
         user,
         database,

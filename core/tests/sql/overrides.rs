@@ -62,7 +62,8 @@ fn a_parameter_applies_to_new_sessions_unless_their_role_has_a_default() {
 
 #[test]
 fn a_key_outlasts_a_reload_of_the_file_and_returns_to_its_value() {
-    let ((mut world, client), key) = (start(), "sql.query_timeout_sec");
+    let (mut world, client) = start();
+    let key = "sql.query_timeout_sec";
     world.query(&client, "alter system set sql.query_timeout_sec = 7");
     assert_eq!(world.query(&client, "select pg_reload_conf()"), "t\nSELECT 1\n");
     assert_eq!(shown(&mut world, &client, key), "7|ALTER SYSTEM");
@@ -117,7 +118,8 @@ fn wrong_names_values_roles_and_blocks_are_refused() {
         let answer = world.query(&client, sql);
         assert!(answer.contains(state), "{sql}: {answer}");
     }
-    let (new, sql) = (world.client(), "select name from pg_settings where source = 'ALTER SYSTEM'");
+    let new = world.client();
+    let sql = "select name from pg_settings where source = 'ALTER SYSTEM'";
     assert_eq!(world.query(&new, sql), "SELECT 0\n");
 }
 

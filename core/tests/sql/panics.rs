@@ -107,7 +107,8 @@ fn a_panic_on_the_fast_path_sends_no_part_of_a_row() {
 fn a_panic_drops_the_shared_plans_and_routines() {
     let (mut world, client) = server();
     world.query(&client, "create function f() returns int language sql as 'select 1'");
-    let (cached, routine) = ("select v from t where k = 1", "execute call");
+    let cached = "select v from t where k = 1";
+    let routine = "execute call";
     for (sql, site) in [(cached, PanicSite::Optimizer), (routine, PanicSite::Parser)] {
         let [first, second, failing] = [(); 3].map(|()| world.client());
         for client in [&first, &second] {

@@ -35,7 +35,8 @@ impl Shop {
 
     /// Returns the units of work of the second run of a query, and its rows.
     fn units(&mut self, sql: &str) -> (u64, String) {
-        let (rows, before) = (self.ask(sql), work::total());
+        let rows = self.ask(sql);
+        let before = work::total();
         self.ask(sql);
         (work::total() - before, rows)
     }
@@ -51,7 +52,8 @@ impl Shop {
 
 #[test]
 fn statements_for_few_rows_read_few_rows() {
-    let (mut shop, mut slow) = (Shop::new(), Vec::new());
+    let mut shop = Shop::new();
+    let mut slow = Vec::new();
     for line in include_str!("few_rows.sql").lines() {
         let (sql, values) = line.split_once(" -- ").unwrap();
         shop.ask(&format!("deallocate all; reset all; prepare p as {sql}"));
@@ -65,7 +67,9 @@ fn statements_for_few_rows_read_few_rows() {
 
 #[test]
 fn the_chosen_plan_costs_at_most_three_times_the_best() {
-    let (mut shop, mut rng, mut slow) = (Shop::new(), Rng::new(1), Vec::new());
+    let mut shop = Shop::new();
+    let mut rng = Rng::new(1);
+    let mut slow = Vec::new();
     for _ in 0..40 {
         let tests = [
             "o.id < #",
@@ -81,11 +85,10 @@ fn the_chosen_plan_costs_at_most_three_times_the_best() {
         ];
         let [first, second] = [(); 2]
             .map(|()| rng.pick(&tests).unwrap().replace('#', &(3u64 << rng.below(11)).to_string()));
-        let (join, order) = (
-            rng.pick(&["join", "left join"]).unwrap(),
-            rng.pick(&["", "order by created desc limit 10", "order by email, o.id limit 5"])
-                .unwrap(),
-        );
+        let join = rng.pick(&["join", "left join"]).unwrap();
+        let order = rng
+            .pick(&["", "order by created desc limit 10", "order by email, o.id limit 5"])
+            .unwrap();
         let sql = format!(
             "select sum(total) from (select total from orders o {join} users u on u.id = buyer where {first} and {second} {order}) s"
         );
@@ -188,7 +191,8 @@ fn explain_analyze_keeps_the_settings_of_its_statement() {
 #[test]
 fn the_head_of_a_queue_is_found_behind_its_tombstones() {
     let mut shop = Shop::new();
-    let (old, first) = (shop.0.client(), "select min(id) from orders");
+    let old = shop.0.client();
+    let first = "select min(id) from orders";
     shop.0.query(&old, "begin isolation level repeatable read; select from users limit 1");
     let (before, _) = shop.units(first);
     shop.ask("delete from orders where id < 9000");

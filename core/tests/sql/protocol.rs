@@ -36,7 +36,8 @@ fn unknown_users_and_databases_are_rejected() {
         ("postgres", "nowhere", "FATAL 3D000: database \"nowhere\" does not exist\n"),
     ] {
         let client = world.silent_client();
-        let (user, database) = (user.to_owned(), database.to_owned());
+        let user = user.to_owned();
+        let database = database.to_owned();
         client.send(ClientRequest::Startup { user, database, parameters: vec![] });
         world.run();
         assert_eq!(render(&client.take()), expected);
@@ -49,7 +50,8 @@ fn unknown_users_get_a_mock_verifier() {
     let mut world = World::with(CoreConfig { insecure: false, ..CoreConfig::default() });
     let verifier = |world: &mut World| -> ScramVerifier {
         let client = world.silent_client();
-        let (user, database) = ("mallory".to_owned(), String::new());
+        let user = "mallory".to_owned();
+        let database = String::new();
         client.send(ClientRequest::Startup { user, database, parameters: vec![] });
         world.run();
         let asked = client.take();
@@ -260,7 +262,8 @@ fn an_idle_transaction_is_ended() {
 fn a_waiting_update_uses_the_committed_row() {
     for level in ["serializable", "read committed"] {
         let mut world = World::new();
-        let (one, two) = (world.client(), world.client());
+        let one = world.client();
+        let two = world.client();
         world.query(&one, "create table t (a int primary key, b int); insert into t values (1, 0)");
         for client in [&one, &two] {
             world.query(client, &format!("set default_transaction_isolation = '{level}'"));
@@ -281,7 +284,8 @@ fn a_waiting_update_uses_the_committed_row() {
 #[test]
 fn an_autocommit_statement_is_retried_after_a_conflict() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create table t (a int primary key, b int); insert into t values (1, 0)");
     world.query(&one, "begin");
     world.query(&one, "update t set b = b + 1 where a = 1");
@@ -299,7 +303,8 @@ fn an_autocommit_statement_is_retried_after_a_conflict() {
 #[test]
 fn a_commit_with_a_conflict_is_not_retried() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "create table t (a int primary key, b int)");
     world.query(&one, "insert into t values (1, 1), (2, 2), (3, 3)");
     for extended in [false, true] {
@@ -442,7 +447,8 @@ fn a_portal_is_a_cursor() {
 fn a_suspended_portal_keeps_its_snapshot() {
     for level in ["serializable", "read committed"] {
         let mut world = World::new();
-        let (client, other) = (world.client(), world.client());
+        let client = world.client();
+        let other = world.client();
         world.query(&client, "create table t (a int primary key, b int)");
         world.query(&client, "insert into t values (1, 1), (2, 2), (3, 3), (4, 4)");
         world.query(&client, &format!("begin isolation level {level}"));
@@ -496,7 +502,8 @@ fn a_batch_without_sync_is_one_transaction() {
 fn a_statement_is_cancelled_and_its_session_goes_on() {
     let mut world = World::new();
     let client = world.silent_client();
-    let (user, database) = ("postgres".to_owned(), String::new());
+    let user = "postgres".to_owned();
+    let database = String::new();
     client.send(ClientRequest::Startup { user, database, parameters: vec![] });
     world.run();
     let key = client.take().into_iter().find_map(|reply| match reply {

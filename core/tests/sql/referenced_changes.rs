@@ -6,7 +6,8 @@ use crate::harness::{Client, World, new_replies};
 
 fn start() -> (World, Client, Client) {
     let mut world = World::analytic(4, 64 << 20, 2);
-    let (writer, changer) = (world.client(), world.client());
+    let writer = world.client();
+    let changer = world.client();
     let tables = "create table u (a int primary key, n int, code int unique generated always as (a) stored); insert into u values (1), (2), (3);
         create table b (a int); create table c (a int references u references u (code))";
     world.query(&changer, tables);

@@ -9,7 +9,8 @@ const CHANGE: &str = "alter table t add b int default 7";
 
 fn start() -> (World, Client, Client) {
     let mut world = World::new();
-    let (reader, changer) = (world.client(), world.client());
+    let reader = world.client();
+    let changer = world.client();
     world.query(&changer, "create table t (a int primary key); insert into t values (1)");
     (world, reader, changer)
 }
@@ -17,7 +18,8 @@ fn start() -> (World, Client, Client) {
 /// Sends a message for each letter. `D` describes the statement, and `d` the portal.
 fn send(client: &Client, letters: &str, name: &str, rows_max: u32) {
     for letter in letters.chars() {
-        let (name, portal) = (name.to_owned(), String::new());
+        let name = name.to_owned();
+        let portal = String::new();
         client.send(match letter {
             'P' => ClientRequest::Parse {
                 name,
@@ -101,7 +103,7 @@ fn an_error_of_a_routine_with_the_same_text_does_not_repeat_the_statement() {
 fn a_change_between_parse_and_execute_replaces_the_buffered_descriptions() {
     // Seed 7300049: the descriptions fill the buffer.
     let _knobs =
-        Knobs::from_fn(|own| if own.name == "reply_burst_bytes" { 100 } else { own.production })
+        Knobs::from_fn(|knob| if knob.name == "reply_burst_bytes" { 100 } else { knob.production })
             .enter();
     let (mut world, reader, changer) = start();
     send(&reader, "PDBd", "", 0);
@@ -137,7 +139,8 @@ fn a_block_keeps_the_tables_of_each_statement_in_a_batch() {
     let (mut world, reader, changer) = start();
     world.query(&reader, "begin");
     send(&reader, "PD", "s", 0);
-    let (name, sql) = (String::new(), "select 1".to_owned());
+    let name = String::new();
+    let sql = "select 1".to_owned();
     reader.send(ClientRequest::Parse { name, sql, parameter_types: vec![] });
     send(&reader, "S", "", 0);
     new_replies(&mut world, &reader);

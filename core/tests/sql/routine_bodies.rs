@@ -16,7 +16,8 @@ fn the_fields_of_a_type_cannot_change_below_a_body() {
 #[test]
 fn a_schema_change_waits_for_a_new_body() {
     let mut world = World::new();
-    let (creator, changer) = (world.client(), world.client());
+    let creator = world.client();
+    let changer = world.client();
     world.query(&creator, "create table t (a int, b int)");
     world.query(&creator, "begin; create function f() returns int return (select b from t)");
     send_waiting(&mut world, &changer, "alter table t drop b");
@@ -28,7 +29,8 @@ fn a_schema_change_waits_for_a_new_body() {
 #[test]
 fn a_parent_cannot_alter_the_temporary_child_of_another_session() {
     let mut world = World::new();
-    let (holder, changer) = (world.client(), world.client());
+    let holder = world.client();
+    let changer = world.client();
     world.query(&holder, "create table t (a int); create temp table child () inherits (t)");
     let answer = world.query(&changer, "alter table t add check (a < 0)");
     assert!(answer.starts_with("ERROR 0A000"), "{answer}");

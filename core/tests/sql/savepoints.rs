@@ -11,7 +11,8 @@ fn world(level: &str) -> (World, Client, Client) {
     let mut world = World::new();
     let option = format!("-c default_transaction_isolation={}", level.replace(' ', "\\ "));
     let options = [("options", option.as_str())];
-    let (first, second) = (world.client_with(&options), world.client_with(&options));
+    let first = world.client_with(&options);
+    let second = world.client_with(&options);
     let table = "create table t (a int primary key, b int); create index on t (b); \
                  insert into t values (8, 80), (9, 90)";
     assert!(world.query(&first, table).ends_with("INSERT 0 2\n"));
@@ -72,7 +73,8 @@ fn portals_since_the_savepoint_are_closed() {
         }
     };
     world.query(&client, "begin");
-    let (name, sql) = ("q".to_owned(), "select a from t order by a".to_owned());
+    let name = "q".to_owned();
+    let sql = "select a from t order by a".to_owned();
     client.send(ClientRequest::Parse { name, sql, parameter_types: vec![] });
     bind("old");
     client.send(ClientRequest::Sync);

@@ -90,7 +90,8 @@ fn unsupported_statements_fail_with_0a000() {
 #[test]
 fn one_of_two_creations_of_the_same_table_fails() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     world.query(&one, "begin");
     world.query(&one, "create table t (a int)");
     two.send(shardforge_core::sql::protocol::ClientRequest::Query("create table t (b int)".into()));
@@ -275,7 +276,8 @@ fn two_schema_changes_at_once_happen_one_after_the_other() {
     for level in ["serializable", "read committed"] {
         for (first, second, answer, then) in PAIRS {
             let mut world = World::new();
-            let (one, two) = (world.client(), world.client());
+            let one = world.client();
+            let two = world.client();
             for made in [
                 "create table t (a int primary key, b int, c int)",
                 "insert into t values (1, 5, 10), (2, 6, 11)",
@@ -323,7 +325,8 @@ fn a_schema_change_waits_for_transactions_that_use_its_table() {
     ];
     for (used, change, waits) in cases {
         let mut world = World::new();
-        let (one, two) = (world.client(), world.client());
+        let one = world.client();
+        let two = world.client();
         world.query(&one, "create table t (a int primary key, b int, c int)");
         world.query(&one, "create table u (a int)");
         world.query(&one, "insert into t values (1, 5, 10), (2, 6, 11)");
@@ -382,7 +385,8 @@ fn later_transactions_wait_for_a_schema_change() {
         ),
     ] {
         let mut world = World::new();
-        let (one, two) = (world.client(), world.client());
+        let one = world.client();
+        let two = world.client();
         world.query(&one, "create table t (a int primary key, b int, c int)");
         world.query(&one, "insert into t values (1, 5, 10), (2, 6, 11)");
         world.query(&one, "begin");
@@ -398,7 +402,8 @@ fn later_transactions_wait_for_a_schema_change() {
 #[test]
 fn a_rollback_undoes_restart_identity() {
     let mut world = World::new();
-    let (one, two) = (world.client(), world.client());
+    let one = world.client();
+    let two = world.client();
     let mut ask = |sql: &str| world.query(&one, sql);
     ask("create table t (id serial, v int)");
     assert_eq!(ask("insert into t (v) values (1), (2) returning id"), "1\n2\nINSERT 0 2\n");
@@ -434,7 +439,8 @@ fn setval_in_the_transaction_that_makes_the_sequence() {
 fn a_schema_change_hides_no_write_skew() {
     for change in ["drop index i", "truncate a", "alter table a alter v type bigint"] {
         let mut world = World::new();
-        let (one, two) = (world.client(), world.client());
+        let one = world.client();
+        let two = world.client();
         world
             .query(&one, "create table a (v int); create index i on a (v); create table b (v int)");
         world.query(&one, "begin isolation level serializable; select count(*) from b");
@@ -453,9 +459,11 @@ fn a_schema_change_hides_no_write_skew() {
 /// Seed 7100139. A dropped table stays in its node's list of closed tables.
 #[test]
 fn a_table_lock_excludes_readers_after_many_dropped_tables() {
-    let value = |own: &Knob| if own.name == "closed_tables_max" { 2 } else { own.production };
-    let (_knobs, mut world) = (Knobs::from_fn(value).enter(), World::new());
-    let (one, two) = (world.client(), world.client());
+    let value = |knob: &Knob| if knob.name == "closed_tables_max" { 2 } else { knob.production };
+    let _knobs = Knobs::from_fn(value).enter();
+    let mut world = World::new();
+    let one = world.client();
+    let two = world.client();
     for sql in ["drop table if exists t", "create table t (a int)"].repeat(4) {
         world.query(&one, sql);
     }
@@ -465,8 +473,9 @@ fn a_table_lock_excludes_readers_after_many_dropped_tables() {
 
 #[test]
 fn sequences_keep_their_blocks_after_many_discarded_ones() {
-    let value = |own: &Knob| if own.name == "sequences_max" { 3 } else { own.production };
-    let (_knobs, mut world) = (Knobs::from_fn(value).enter(), World::new());
+    let value = |knob: &Knob| if knob.name == "sequences_max" { 3 } else { knob.production };
+    let _knobs = Knobs::from_fn(value).enter();
+    let mut world = World::new();
     let client = world.client();
     world.query(&client, "create sequence a; create sequence b");
     for _ in 0..3 {

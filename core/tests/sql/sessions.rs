@@ -32,7 +32,9 @@ fn answer(world: &mut World, client: &Client) -> String {
 
 fn run_case(case: &str, mut config: CoreConfig) -> Result<(), String> {
     config.tuning.sql.prepared_transactions_max = 3;
-    let (mut world, mut clients, mut last) = (World::with(config), BTreeMap::new(), String::new());
+    let mut world = World::with(config);
+    let mut clients = BTreeMap::new();
+    let mut last = String::new();
     for line in case.lines().filter(|line| !line.starts_with('#')) {
         if let Some(ms) = line.strip_prefix("sleep ") {
             (0..ms.parse::<u64>().unwrap() / 50)

@@ -95,7 +95,8 @@ fn each_job_of_a_queue_runs_once() {
     world.query(&workers[0], setup);
     let take = "begin; update job set state = 'taken' where id = (select id from job \
                 where state = 'new' order by id limit 1 for update skip locked) returning id";
-    let (mut done, mut empty) = (BTreeSet::new(), 0);
+    let mut done = BTreeSet::new();
+    let mut empty = 0;
     for round in 0.. {
         for worker in &workers {
             worker.send(ClientRequest::Query(take.to_owned()));

@@ -126,7 +126,8 @@ pub fn drawn(grammar: &[(&str, &[&str])], text: &str, rng: &mut Rng) -> String {
 #[test]
 fn partitions_large_values_and_deltas_change_no_result() {
     for seed in 0..std::env::var("TWIN_SEEDS").map_or(10, |count| count.parse().unwrap()) {
-        let (rng, (key, parts)) = (&mut Rng::new(seed), LAYOUTS[seed as usize % 5]);
+        let rng = &mut Rng::new(seed);
+        let (key, parts) = LAYOUTS[seed as usize % 5];
         let mut layout = if key.is_empty() { String::new() } else { format!("partition by {key}") };
         layout.extend(
             parts
@@ -147,13 +148,16 @@ fn partitions_large_values_and_deltas_change_no_result() {
                 (world, client)
             });
         let mut ask = |sql: &str| {
-            let [own, wanted] = both.each_mut().map(|(world, client)| {
+            let [actual, wanted] = both.each_mut().map(|(world, client)| {
                 let answer = world.query(client, sql);
                 // The name of the index differs, and the order of the rows decides which duplicate is found.
                 if answer.contains("23505") { "duplicate".to_owned() } else { answer }
             });
-            assert!(own == wanted && !own.contains("ERROR"), "seed {seed}: {sql}\n{own}\n{wanted}");
-            own != "duplicate"
+            assert!(
+                actual == wanted && !actual.contains("ERROR"),
+                "seed {seed}: {sql}\n{actual}\n{wanted}"
+            );
+            actual != "duplicate"
         };
         for round in 0..150 {
             if round % 15 == 0 {

@@ -14,7 +14,8 @@ fn client_at(world: &mut World, level: &str) -> Client {
 /// Creates a table with one row, and two clients at an isolation level.
 fn world(level: &str) -> (World, Client, Client) {
     let mut world = World::new();
-    let (one, two) = (client_at(&mut world, level), client_at(&mut world, level));
+    let one = client_at(&mut world, level);
+    let two = client_at(&mut world, level);
     let table = "create table t (id int primary key, u int unique, n int); \
                  insert into t values (1, 10, 1)";
     assert!(world.query(&one, table).ends_with("INSERT 0 1\n"));

@@ -41,7 +41,8 @@ fn vacuum_removes_old_versions_and_deleted_rows() {
 #[test]
 fn vacuum_keeps_what_a_running_transaction_reads() {
     let mut world = World::without_row_cache();
-    let (client, reader) = (filled(&mut world), world.client());
+    let client = filled(&mut world);
+    let reader = world.client();
     let begin = "begin isolation level serializable; select sum(v) from t";
     assert!(world.query(&reader, begin).contains("0\n"));
     update_often(&mut world, &client);
@@ -97,7 +98,8 @@ fn rows_of_dropped_tables_and_indexes_are_removed() {
 #[test]
 fn skip_locked_warns_only_of_named_tables() {
     let mut world = World::new();
-    let (holder, other) = (filled(&mut world), world.client());
+    let holder = filled(&mut world);
+    let other = world.client();
     world.query(&holder, "begin; lock t in share mode");
     let mut answer = world.query(&other, "vacuum (skip_locked) t");
     world.advance(SECOND);

@@ -45,7 +45,8 @@ impl Target {
 
     /// Repeats a query until it succeeds.
     pub(crate) async fn retry(&self, sql: &str) -> Result<Rows, String> {
-        let (mut node, mut last) = (0, Outcome::Lost);
+        let mut node = 0;
+        let mut last = Outcome::Lost;
         for _ in 0..10 {
             last = query(&self.connect(&mut node).await, sql).await;
             if let Outcome::Done { rows, .. } = last {
@@ -57,7 +58,8 @@ impl Target {
 
     /// Runs a script to its end.
     pub(crate) async fn run(self, mut node: usize, mut script: Box<dyn ClientScript>) {
-        let (mut client, mut outcome) = (self.connect(&mut node).await, Outcome::Connected);
+        let mut client = self.connect(&mut node).await;
+        let mut outcome = Outcome::Connected;
         loop {
             if outcome == Outcome::Lost {
                 drop(client);
@@ -87,7 +89,8 @@ async fn query(client: &Client, sql: &str) -> Outcome {
         }
         Err(_) => return Outcome::Lost,
     };
-    let (mut rows, mut tags) = (Rows::new(), Vec::new());
+    let mut rows = Rows::new();
+    let mut tags = Vec::new();
     for message in messages {
         match message {
             SimpleQueryMessage::Row(row) => {

@@ -125,7 +125,8 @@ async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
         if options.workloads.is_empty() { Workload::value_variants() } else { &options.workloads };
     let mut faults = 0;
     for workload in workloads {
-        let (mut total, before) = (0, faults);
+        let mut total = 0;
+        let before = faults;
         while total < options.commits {
             let (setting, last) =
                 round(*workload, options.elastic, &mut cluster, &target, &mut faults).await?;
@@ -137,7 +138,8 @@ async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
             }
             total += commits(&setting);
         }
-        let (faults, shards) = (faults - before, faults::shard_count(&cluster));
+        let faults = faults - before;
+        let shards = faults::shard_count(&cluster);
         println!(
             "{workload:?}: no anomaly in {total} commits under {faults} faults, {shards} shards"
         );

@@ -109,7 +109,7 @@ impl Rewriter<'_> {
                 let open =
                     format!("crate::probe::condition({}, ", self.mutant("true", expr.span()));
                 self.mutant("false", expr.span());
-                self.wrap(expr.span(), open, ")", |own| visit::visit_expr(own, expr));
+                self.wrap(expr.span(), open, ")", |visitor| visit::visit_expr(visitor, expr));
             }
         }
     }
@@ -126,16 +126,20 @@ impl Rewriter<'_> {
 impl Visit<'_> for Rewriter<'_> {
     fn visit_item(&mut self, item: &syn::Item) {
         match item {
-            syn::Item::Fn(own) => self.function(&own.attrs, &own.sig, &own.block),
-            syn::Item::Impl(own) if !is_conditional(&own.attrs) => self.visit_item_impl(own),
-            syn::Item::Mod(own) if !is_conditional(&own.attrs) => self.visit_item_mod(own),
+            syn::Item::Fn(function) => {
+                self.function(&function.attrs, &function.sig, &function.block)
+            }
+            syn::Item::Impl(impl_block) if !is_conditional(&impl_block.attrs) => {
+                self.visit_item_impl(impl_block)
+            }
+            syn::Item::Mod(module) if !is_conditional(&module.attrs) => self.visit_item_mod(module),
             _ => {}
         }
     }
 
     fn visit_impl_item(&mut self, item: &syn::ImplItem) {
-        if let syn::ImplItem::Fn(own) = item {
-            self.function(&own.attrs, &own.sig, &own.block);
+        if let syn::ImplItem::Fn(method) = item {
+            self.function(&method.attrs, &method.sig, &method.block);
         }
     }
 
@@ -150,16 +154,16 @@ impl Visit<'_> for Rewriter<'_> {
             Stmt::Expr(expr, Some(_)) if can_drop(expr) => {
                 let open =
                     format!("{call}if crate::probe::keeps({}) {{ ", self.mutant("drop", span));
-                self.wrap(span, open, " }", |own| own.visit_expr(expr));
+                self.wrap(span, open, " }", |visitor| visitor.visit_expr(expr));
             }
-            _ => self.wrap(span, call, "", |own| visit::visit_stmt(own, statement)),
+            _ => self.wrap(span, call, "", |visitor| visit::visit_stmt(visitor, statement)),
         }
     }
 
     fn visit_arm(&mut self, arm: &syn::Arm) {
         let open = format!("{{ {}", self.cover(arm.span()));
         arm.guard.iter().for_each(|(_, guard)| self.condition(guard));
-        self.wrap(arm.body.span(), open, " }", |own| own.visit_expr(&arm.body));
+        self.wrap(arm.body.span(), open, " }", |visitor| visitor.visit_expr(&arm.body));
     }
 
     fn visit_expr(&mut self, expr: &Expr) {
@@ -169,14 +173,14 @@ impl Visit<'_> for Rewriter<'_> {
                 op: And(_) | Or(_) | Eq(_) | Ne(_) | Lt(_) | Le(_) | Gt(_) | Ge(_),
                 ..
             }) => self.condition(expr),
-            Expr::If(own) => {
-                self.condition(&own.cond);
-                self.visit_block(&own.then_branch);
-                own.else_branch.iter().for_each(|(_, other)| self.visit_expr(other));
+            Expr::If(if_expr) => {
+                self.condition(&if_expr.cond);
+                self.visit_block(&if_expr.then_branch);
+                if_expr.else_branch.iter().for_each(|(_, other)| self.visit_expr(other));
             }
-            Expr::While(own) => {
-                self.condition(&own.cond);
-                self.visit_block(&own.body);
+            Expr::While(while_expr) => {
+                self.condition(&while_expr.cond);
+                self.visit_block(&while_expr.body);
             }
             Expr::Const(_) => {}
             _ => visit::visit_expr(self, expr),
@@ -197,7 +201,8 @@ mod tests {
             "fn f() {\n reach(10); if let A = a && condition(11, b < c) {\n // Why.\n \
              reach(13); if keeps(14) { v.clear(); }\n reach(15); drop(g);\n }\n}"
         );
-        let rows = Vec::from_iter(probes.iter().map(|own| format!("{} {:?}", own.kind, own.lines)));
+        let rows =
+            Vec::from_iter(probes.iter().map(|probe| format!("{} {:?}", probe.kind, probe.lines)));
         assert_eq!(
             rows,
             ["lines [2]", "true [2]", "false [2]", "lines [4]", "drop [4]", "lines [5]"]
@@ -210,7 +215,7 @@ mod tests {
             fn h() -> bool { assert!(a < b); a <= b }";
         let (_, probes) = instrument(source, 0).unwrap();
         assert_eq!(
-            Vec::from_iter(probes.iter().map(|own| &*own.text)),
+            Vec::from_iter(probes.iter().map(|probe| &*probe.text)),
             ["", "", "a <= b", "a <= b"]
         );
     }

@@ -81,7 +81,8 @@ fn run(seed: u64, test: &'static str, named: Named) -> Report {
 ///
 /// At a violation. The output then has the command that repeats the run.
 pub(crate) fn check(cluster: &mut Cluster, setting: &Setting, test: &str, named: &Named) -> Report {
-    let (target, seed) = (env!("CARGO_CRATE_NAME"), setting.seed);
+    let target = env!("CARGO_CRATE_NAME");
+    let seed = setting.seed;
     println!("replay: SIM_SEED={seed} cargo test -p sim-tests --test {target} {test}");
     let verdict = external::run(cluster, setting, named);
     let trace = cluster.take_trace();

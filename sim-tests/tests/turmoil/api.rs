@@ -44,7 +44,8 @@ fn no_write_of_the_api_is_lost_or_applied_twice() {
 }
 
 fn run(seed: u64) {
-    let (mut cluster, writes) = (Cluster::new(seed), Rc::<Writes>::default());
+    let mut cluster = Cluster::new(seed);
+    let writes = Rc::<Writes>::default();
     cluster.init();
     let manager = cluster.block_on(connect(seed));
     for writer in 0..WRITERS {
@@ -70,7 +71,8 @@ fn run(seed: u64) {
             _ => panic!("seed {seed}: write {id} of 2 rows has {rows} rows after {result:?}"),
         }
     }
-    let ([absent, applied], trace) = (unknown, network::end(seed, "api"));
+    let [absent, applied] = unknown;
+    let trace = network::end(seed, "api");
     println!("{trace:?}: {} acknowledged", writes.acknowledged());
     println!("unknown outcomes: {applied} applied, {absent} not applied");
     assert!(0 < applied, "no answer to a commit was lost, so a wrong retry would not show");
@@ -80,7 +82,8 @@ fn run(seed: u64) {
 fn inject_faults(cluster: &mut Cluster, writes: &Writes) {
     let [first, second, third] = [1, 2, 3].map(NodeId::machine);
     let progress = |cluster: &mut Cluster, what: &str| {
-        let (before, until) = (writes.acknowledged(), cluster.now() + 10 * SECOND);
+        let before = writes.acknowledged();
+        let until = cluster.now() + 10 * SECOND;
         while writes.acknowledged() < before + 100 {
             assert!(cluster.now() < until, "too few writes {what}");
             cluster.run_for(SECOND / 10);

@@ -81,7 +81,8 @@ pub(crate) fn run(seed: u64, test: &str, mut simulation: Simulation) -> Traced {
 }
 
 async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoil::Result {
-    let (id, _closer) = (NodeId::machine(number), network::Closer);
+    let id = NodeId::machine(number);
+    let _closer = network::Closer;
     let api = Simulated.listen(&format!("0.0.0.0:{API_PORT}")).await?;
     let ports = Ports {
         sql: Simulated.listen(&format!("0.0.0.0:{SQL_PORT}")).await?,

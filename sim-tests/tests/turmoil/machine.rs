@@ -42,7 +42,8 @@ pub(crate) fn start(
     let clock = Box::new(MachineClock(machines.host(id).clock.clone()));
     let machine = Machine { machines, id, sync_begins: Rc::default() };
     tokio::task::spawn_local(machine.clone().sync());
-    let (node, stores) = (machine.clone(), machine.clone());
+    let node = machine.clone();
+    let stores = machine.clone();
     Parts { node, stores, log: machine, clock, boot, metrics: Metrics::default() }
 }
 

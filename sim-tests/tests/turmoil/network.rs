@@ -132,7 +132,8 @@ impl Stream {
         let (Ok(here), Ok(there)) = (self.inner().local_addr(), self.inner().peer_addr()) else {
             return;
         };
-        let (count, hash) = (bytes.len(), stable_hash(bytes));
+        let count = bytes.len();
+        let hash = stable_hash(bytes);
         TRACE.with_borrow_mut(|trace| {
             trace.note(now(), format_args!("{here} {way} {there} {count} {hash:016x}"));
         });

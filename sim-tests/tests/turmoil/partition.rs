@@ -89,7 +89,8 @@ fn appends_under_cuts(seed: u64, cuts: u32) -> Outcome {
         for number in 0..CLIENTS {
             let work = ListAppendClient::new(seed, number);
             let script = Driver::new(seed, number, work, Rc::clone(&history), Rc::clone(&stop));
-            let (started, busy) = (Rc::clone(&started), Rc::clone(&busy));
+            let started = Rc::clone(&started);
+            let busy = Rc::clone(&busy);
             sim.0.client(format!("c{number}"), async move {
                 while !started.get() {
                     sleep(Duration::from_millis(20)).await;
@@ -99,7 +100,8 @@ fn appends_under_cuts(seed: u64, cuts: u32) -> Outcome {
                 Ok(())
             });
         }
-        let (ended, read) = (Rc::clone(&stop), Rc::clone(&last));
+        let ended = Rc::clone(&stop);
+        let read = Rc::clone(&last);
         sim.0.client("operator", async move {
             init().await;
             retry("n1", &schema(), TIMEOUT).await;
@@ -131,8 +133,10 @@ async fn cut_links(seed: u64, cuts: u32) {
     let mut rng = Rng::stream(seed, "weather");
     for _ in 0..cuts {
         sleep(Duration::from_millis(rng.between(200, 1_500))).await;
-        let (one, other) = (rng.below(3) as usize, rng.between(1, 2) as usize);
-        let (one, other) = (HOSTS[one], HOSTS[(one + other) % 3]);
+        let one = rng.below(3) as usize;
+        let other = rng.between(1, 2) as usize;
+        let other = HOSTS[(one + other) % 3];
+        let one = HOSTS[one];
         let length = Duration::from_millis(rng.between(300, 3_000));
         match rng.below(4) {
             0 => turmoil::partition(one, other),
@@ -161,7 +165,8 @@ fn appends_are_serializable_under_cuts() {
 /// The same seed transfers the same bytes at the same times.
 #[test]
 fn same_seed_same_bytes() {
-    let (first, second) = (appends_under_cuts(5, 2), appends_under_cuts(5, 2));
+    let first = appends_under_cuts(5, 2);
+    let second = appends_under_cuts(5, 2);
     assert_eq!(first, second);
     assert!(1_000 < first.trace.count, "the trace is empty");
     assert_ne!(

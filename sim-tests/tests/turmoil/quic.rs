@@ -63,7 +63,8 @@ fn appends_during(
 ) {
     let seed = std::env::var("SIM_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(7);
     let scenario = move || {
-        let (history, last) = (Rc::new(RefCell::new(History::default())), Rc::default());
+        let history = Rc::new(RefCell::new(History::default()));
+        let last = Rc::default();
         let mut sim = simulation(seed);
         UDP.set(Some(Udp::new(test, seed)));
         for (one, other) in [(0, 1), (0, 2), (1, 2)] {

@@ -66,7 +66,8 @@ pub(crate) async fn open(
     metrics: &Metrics,
 ) -> io::Result<(Secured, Option<Quic>)> {
     let tls = UDP.with_borrow_mut(|udp| {
-        let (udp, identity) = (udp.as_mut()?, format!("node/{number}"));
+        let udp = udp.as_mut()?;
+        let identity = format!("node/{number}");
         provide(&udp.certificates, &identity, &[format!("n{number}")]).unwrap();
         udp.metrics.push(metrics.clone());
         Some(udp.tls(&identity))

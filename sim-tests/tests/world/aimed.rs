@@ -37,7 +37,8 @@ fn restarted(mark: Mark, target: FaultTarget) -> usize {
     let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 10);
-    let (delay, down) = (Duration::from_micros(100), Duration::from_millis(50));
+    let delay = Duration::from_micros(100);
+    let down = Duration::from_millis(50);
     let aimed = AimedFault { mark, skipped: 0, target, blow: Blow::Kill, delay, down };
     let mut plan = FaultPlan::none();
     plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));

@@ -177,7 +177,7 @@ fn numbers_counters_settings_and_limits_are_those_of_the_node() {
     all[1].run(world, "ALTER SYSTEM SET sql.statement_cache_size = 77");
     assert_eq!(all[1].ask(world, "SELECT pg_reload_conf()"), "t");
     assert_eq!(
-        all.each_ref().map(|own| own.ask(world, "SHOW sql.statement_cache_size")),
+        all.each_ref().map(|session| session.ask(world, "SHOW sql.statement_cache_size")),
         ["77"; 3]
     );
     let logins = [1, 2].map(|cell| {
@@ -203,7 +203,7 @@ fn a_stalled_cell_delays_no_other_one_and_a_drain_ends_all() {
     assert!(two.waits(world));
     assert_eq!(two.answer(world), "2");
     world.operate(n(1), Drain);
-    assert_eq!([zero, one, two].map(|own| own.answer(world)), ["57P01"; 3]);
+    assert_eq!([zero, one, two].map(|session| session.answer(world)), ["57P01"; 3]);
 }
 
 #[test]

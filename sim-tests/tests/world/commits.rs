@@ -116,7 +116,8 @@ fn the_outcome_of_a_commit_in_several_shards_shares_the_entry_of_the_next_commit
 fn congested_stores_delay_writes_but_no_reads_and_cause_no_election() {
     let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
     world.init();
-    let (writer, reader) = (Remote::of(&mut world), Remote::of(&mut world));
+    let writer = Remote::of(&mut world);
+    let reader = Remote::of(&mut world);
     writer.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     let congest = |world: &mut World, is_congested| {
         for id in world.ids() {
@@ -149,7 +150,8 @@ fn a_transaction_has_one_recovery_while_another_shard_is_silent() {
         (Mark::PartsCommitted, Blow::CrashBefore, 50),
         (Mark::RecoveryBegun, Blow::StopShard, 4_000),
     ] {
-        let (delay, down) = (Duration::ZERO, Duration::from_millis(down_ms));
+        let delay = Duration::ZERO;
+        let down = Duration::from_millis(down_ms);
         let aimed = AimedFault { mark, skipped: 0, target: FaultTarget::Here, blow, delay, down };
         plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));
     }
@@ -168,7 +170,8 @@ fn a_commit_succeeds_after_the_abort_of_its_first_attempt_is_lost() {
     cluster.config.initial_shard_count = 6;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
-    let (writer, reader) = (Puppet::at(&mut world, 3), Puppet::at(&mut world, 1));
+    let writer = Puppet::at(&mut world, 3);
+    let reader = Puppet::at(&mut world, 1);
     writer.run(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
     world.run_for(Duration::from_secs(3));
     let kind = Some(PeerMessageKind::Settle);

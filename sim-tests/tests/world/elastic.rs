@@ -141,7 +141,8 @@ pub(crate) fn count(world: &mut World, clients: usize) -> Rc<RefCell<Books>> {
 pub(crate) fn close(world: &mut World, books: &RefCell<Books>) {
     books.borrow_mut().is_closed = true;
     until(world, "the clients do not end", World::clients_done);
-    let (least, errors) = (books.borrow().commits.len(), books.borrow().errors.len());
+    let least = books.borrow().commits.len();
+    let errors = books.borrow().errors.len();
     let is_right = format!("min(n) = max(n) AND min(n) BETWEEN {least} AND {}", least + errors);
     execute(world, &[&format!("SELECT 1 / ({is_right})::int FROM counters")]);
     until(world, "the replicas differ", |world| converged::check(world).is_ok());
@@ -208,7 +209,7 @@ fn hand_over_without(kinds: &[PeerMessageKind]) -> World {
 
 fn is_served(world: &World) -> bool {
     let nodes = world.hosts().values().flat_map(|host| &host.node);
-    nodes.filter_map(|node| node.replica(ShardId(1))).any(|own| own.is_serving())
+    nodes.filter_map(|node| node.replica(ShardId(1))).any(|replica| replica.is_serving())
 }
 
 /// Seed 7700103: both followers were suspect, and waited for the end of the term.
@@ -216,7 +217,7 @@ fn is_served(world: &World) -> bool {
 fn a_leader_ends_its_term_if_no_election_follows_its_transfer() {
     let mut world = hand_over_without(&[PeerMessageKind::Transfer, PeerMessageKind::PreVote]);
     let groups = world.hosts()[&n(1)].node.as_ref().unwrap().raft_status();
-    assert!(groups.iter().any(|(shard, own)| *shard == ShardId(1) && own.leader.is_none()));
+    assert!(groups.iter().any(|(shard, status)| *shard == ShardId(1) && status.leader.is_none()));
     until(&mut world, "no leader serves", is_served);
 }
 
@@ -440,8 +441,8 @@ fn a_damaged_store_is_repaired_at_a_low_rate() {
     });
     let rows = "SELECT id, repeat('x', 10000) FROM generate_series(1, 200) id";
     execute(&mut world, &[&format!("CREATE TABLE t AS {rows}")]);
-    let (shard, follower) =
-        (ShardId(1), n(1 + u32::from(world.leader_of(ShardId(1)) == Some(n(1)))));
+    let shard = ShardId(1);
+    let follower = n(1 + u32::from(world.leader_of(ShardId(1)) == Some(n(1))));
     inject(&mut world, Fault::Degrade(follower, Degradation::Store(shard, Damage::Compaction)));
     execute(&mut world, &["DELETE FROM t WHERE id = 1"]);
     let is_damaged =

@@ -20,7 +20,8 @@ impl ClientScript for Filler {
             Outcome::Done { .. } => self.step += 1,
             Outcome::Failed { .. } | Outcome::Lost => panic!("step {}: {outcome:?}", self.step),
         }
-        let (step, row) = (self.step, "x".repeat(200));
+        let step = self.step;
+        let row = "x".repeat(200);
         if step < self.tables {
             Next::Query(format!("CREATE TABLE t{step} (id int PRIMARY KEY, v text)"))
         } else if step < self.tables + self.inserts {

@@ -79,11 +79,12 @@ fn fragments_give_the_rows_and_the_order_of_a_local_scan() {
         let world = &mut world;
         let local = Puppet::at(world, leader);
         local.run(world, "SET max_parallel_workers_per_gather = 0");
-        for own in [&local, &session] {
-            own.run(world, "SET timezone = 'America/St_Johns'; SET datestyle = German");
+        for client in [&local, &session] {
+            client.run(world, "SET timezone = 'America/St_Johns'; SET datestyle = German");
         }
         for query in queries {
-            let (served, expected) = (hits(world, "FragmentServed"), local.ask(world, query));
+            let served = hits(world, "FragmentServed");
+            let expected = local.ask(world, query);
             assert_eq!(session.ask(world, query), expected, "{query}");
             assert!(served < hits(world, "FragmentServed"), "{query}: {expected}");
             assert_eq!(hits(world, "FragmentTakenOver"), 0, "{query}");
@@ -107,7 +108,7 @@ fn fragments_give_the_rows_and_the_order_of_a_local_scan() {
 #[test]
 fn an_aggregate_sends_less_than_a_hundredth_of_the_rows() {
     let (mut world, _, session) = filled(1, |_| ());
-    let sent = |world: &World| world.hosts().values().map(|own| own.messages_sent.1).sum::<u64>();
+    let sent = |world: &World| world.hosts().values().map(|host| host.messages_sent.1).sum::<u64>();
     assert_eq!(session.ask(&mut world, SUMS), "2000|2001000");
     let [with, without] = [2, 0].map(|workers| {
         session.run(&mut world, &format!("SET max_parallel_workers_per_gather = {workers}"));
@@ -129,7 +130,8 @@ fn a_query_survives_the_loss_of_a_node_a_new_leader_a_split_and_a_merge() {
     ];
     for change in changes {
         let (mut world, leader, session) = filled(2, short_pages);
-        let (world, rows) = (&mut world, "SELECT id FROM t WHERE id % 3 = 0");
+        let world = &mut world;
+        let rows = "SELECT id FROM t WHERE id % 3 = 0";
         let other = Puppet::at(world, leader % 3 + 1);
         let expected = Vec::from_iter((1..=666).map(|id| (3 * id).to_string())).join(",");
         let first = session.ask(world, &format!("BEGIN; DECLARE c CURSOR FOR {rows}; FETCH 30 c"));
@@ -149,10 +151,10 @@ fn a_query_survives_the_loss_of_a_node_a_new_leader_a_split_and_a_merge() {
 fn a_commit_checks_the_reads_of_fragments_and_is_not_pushed_by_them() {
     let (mut world, leader, session) = filled(1, |_| ());
     let world = &mut world;
-    let (other, begin) =
-        (Puppet::at(world, leader), format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {SUMS}"));
+    let other = Puppet::at(world, leader);
+    let begin = format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {SUMS}");
     session.run(world, "SET transaction_retry = off");
-    assert_eq!([&session, &other].map(|own| own.ask(world, &begin)), ["2000|2001000"; 2]);
+    assert_eq!([&session, &other].map(|client| client.ask(world, &begin)), ["2000|2001000"; 2]);
     other.run(world, "INSERT INTO t VALUES (-1); COMMIT");
     assert_eq!(session.ask(world, SUMS), "2000|2001000");
     assert_eq!(session.ask(world, "INSERT INTO t VALUES (-2); COMMIT"), "40001");
@@ -175,7 +177,8 @@ fn repeated_filters_use_the_cache_and_aggregates_stay_with_the_leader() {
         before < hits(world, "FragmentSent")
     });
     assert_eq!(is_sent, [true, true, false, false]);
-    let (other, before) = (Puppet::at(world, leader), hits(world, "FragmentServed"));
+    let other = Puppet::at(world, leader);
+    let before = hits(world, "FragmentServed");
     for (id, sums) in [(1, "1999|2000999"), (2, "1998|2000997"), (3, "1997|2000994")] {
         other.run(world, &format!("DELETE FROM t WHERE id = {id}"));
         assert_eq!(session.ask(world, SUMS), sums);

@@ -27,7 +27,8 @@ fn a_second(shards: u32) -> (u64, u64) {
 /// is 40 frames per second, and a few for liveness and the clock.
 #[test]
 fn heartbeats_of_many_groups_share_frames() {
-    let (few, many) = (a_second(1).0, a_second(12).0);
+    let few = a_second(1).0;
+    let many = a_second(12).0;
     assert!(80 <= few, "{few} frames a second: no heartbeats");
     assert!(many <= 6 * 60, "{many} frames a second for twelve shards, {few} for one");
 }
@@ -35,7 +36,8 @@ fn heartbeats_of_many_groups_share_frames() {
 /// A group with a leader does not wake its nodes to check whether an election is due.
 #[test]
 fn quiet_groups_do_not_wake_their_nodes() {
-    let (few, many) = (a_second(1).1, a_second(12).1);
+    let few = a_second(1).1;
+    let many = a_second(12).1;
     println!("inputs a second: {few} with one shard, {many} with twelve");
     assert!(many <= 2 * few, "{many} inputs a second for twelve shards, {few} for one");
 }
@@ -59,7 +61,8 @@ fn terms(world: &World, machine: u32) -> Vec<u64> {
 #[test]
 fn idle_groups_send_no_heartbeats_and_keep_their_leaders() {
     let world = &mut quiet_cluster();
-    let (before, earlier) = (terms(world, 2), world.hosts()[&n(1)].messages_sent.0);
+    let before = terms(world, 2);
+    let earlier = world.hosts()[&n(1)].messages_sent.0;
     world.run_for(10 * SECOND);
     let sent = (world.hosts()[&n(1)].messages_sent.0 - earlier) / 10;
     assert!((60..180).contains(&sent), "{sent} messages a second");

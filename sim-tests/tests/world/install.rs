@@ -24,7 +24,8 @@ fn checksum(world: &World, node: u32) -> u64 {
 /// Leaves a store as a crash during an installation does: the old content is removed, a part of the new one is
 /// there, and the applied index is missing.
 fn tear(host: &mut Host) {
-    let (token, store) = (Token(u64::MAX), SHARD);
+    let token = Token(u64::MAX);
+    let store = SHARD;
     let chunk = chunks_of(&vec![(Family::Data, "stray".into(), "row".into())]).remove(0);
     for effect in [
         StorageEffect::Stage { token, store, arrival: token, chunk },
@@ -156,7 +157,8 @@ fn a_follower_that_lacks_nothing_gets_no_second_snapshot() {
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 10);
-    let (all, leader) = (world.ids(), world.leader_of(SHARD));
+    let all = world.ids();
+    let leader = world.leader_of(SHARD);
     let writer = Remote::of(&mut world);
     let behind = if leader == Some(all[0]) { all[2] } else { all[0] };
     let insert = |world: &mut World, keys: std::ops::Range<u32>| {

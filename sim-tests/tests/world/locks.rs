@@ -312,7 +312,8 @@ fn a_schema_change_survives_a_failover_or_an_unrelated_change() {
 
 #[test]
 fn a_new_sequence_is_dropped_with_the_table_that_owns_it() {
-    let (create, drop) = ("CREATE SEQUENCE q OWNED BY t.n", "DROP TABLE t");
+    let create = "CREATE SEQUENCE q OWNED BY t.n";
+    let drop = "DROP TABLE t";
     for (first, second, expected) in [(create, drop, ""), (drop, create, "42P01")] {
         let (mut world, [holder, other]) = sessions();
         let world = &mut world;

@@ -67,7 +67,8 @@ fn without(nodes: u32, machines: &[u32]) -> World {
 #[test]
 fn a_node_without_a_majority_reports_it_and_refuses_logins_until_it_is_back() {
     for (nodes, crashed, left) in [(3, &[2, 3][..], 1), (3, &[1, 2], 3), (4, &[1, 2, 3], 4)] {
-        let (mut world, left) = (without(nodes, crashed), NodeId::machine(left));
+        let mut world = without(nodes, crashed);
+        let left = NodeId::machine(left);
         let early = Login::of(&mut world);
         world.run_for(REPORTED_AFTER);
         assert!(!world.hosts()[&left].serving, "{left} still serves");

@@ -105,7 +105,8 @@ fn a_leader_with_the_slowest_disk_flushes() {
     let status = status(&world.hosts()[&leader]);
     let index =
         |at: Option<shardforge_core::storage::log::LogPosition>| at.map_or(0, |at| at.index);
-    let (applied, purged) = (index(status.applied), index(status.purged));
+    let applied = index(status.applied);
+    let purged = index(status.purged);
     assert!(2_000 < applied, "{applied} entries show little");
     assert!(applied / 2 < purged, "of {applied} entries {purged} are purged");
 }

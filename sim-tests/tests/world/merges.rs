@@ -245,7 +245,8 @@ fn an_impossible_merge_is_refused_with_the_reason() {
 /// Seed 10000700. The election needs a reply of the voter that has no replica, before the merge is complete.
 #[test]
 fn the_child_elects_a_leader_if_one_voter_lacks_the_parents_and_one_has_a_damaged_log() {
-    let (world, child) = (&mut one_shard(3, |_| ()), ShardId(4));
+    let world = &mut one_shard(3, |_| ());
+    let child = ShardId(4);
     let is_trusted = |world: &World, machine| {
         let groups = world.hosts()[&n(machine)].node.as_ref()?.raft_status();
         groups.into_iter().find(|(shard, _)| *shard == child).map(|(_, status)| status.trusted)

@@ -105,7 +105,9 @@ fn a_replica_returns_to_a_node_whose_last_vote_is_above_the_term_of_the_leader()
     let (holder, others): (Vec<_>, Vec<_>) =
         world.ids().into_iter().partition(|node| status(world, *node).is_some());
     let leader = status(world, holder[0]).unwrap();
-    let (shard, term, mut membership) = (ShardId(1), leader.term + 5, leader.applied.unwrap());
+    let shard = ShardId(1);
+    let term = leader.term + 5;
+    let mut membership = leader.applied.unwrap();
     for order in [PeerMessage::CreateReplica, PeerMessage::RemoveReplica] {
         membership.index += 1;
         let message = order(ReplicaOrder { shard, term, membership }).encode();
@@ -124,8 +126,8 @@ fn a_replica_returns_to_a_node_whose_last_vote_is_above_the_term_of_the_leader()
 /// rethinkdb/rethinkdb#5289
 #[test]
 fn a_late_order_does_not_revive_a_removed_replica() {
-    let (world, shard) =
-        (&mut start(3, |cluster| cluster.config.initial_shard_count = 1), ShardId(1));
+    let world = &mut start(3, |cluster| cluster.config.initial_shard_count = 1);
+    let shard = ShardId(1);
     Puppet::at(world, 1).run(world, "CREATE TABLE t AS SELECT 7");
     let before = status(world, n(1)).unwrap();
     let order = ReplicaOrder { shard, term: before.term, membership: before.applied.unwrap() };

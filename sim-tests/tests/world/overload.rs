@@ -63,7 +63,8 @@ fn repeat(
     sql: &'static str,
     time: Duration,
 ) -> Answers {
-    let (answers, sent) = (Answers::default(), world.now());
+    let answers = Answers::default();
+    let sent = world.now();
     for _ in 0..clients {
         let client = Repeater { sql, end: sent + time, sent, answers: Some(Rc::clone(&answers)) };
         world.add_client_at(node, &[], Box::new(client));
@@ -80,7 +81,10 @@ fn finish(world: &mut World, answers: &Answers) -> BTreeMap<String, Vec<Duration
 /// Returns three nodes with one data shard and other values of some knobs, and the leader of that shard.
 fn three_nodes(changed: &[(&str, u32)]) -> (World, NodeId) {
     let knobs = Knobs::from_fn(|knob| {
-        changed.iter().find(|own| own.0 == knob.name).map_or(knob.production, |own| own.1)
+        changed
+            .iter()
+            .find(|change| change.0 == knob.name)
+            .map_or(knob.production, |change| change.1)
     });
     let mut world = start(3, |cluster| {
         cluster.config.initial_shard_count = 1;
@@ -104,12 +108,15 @@ fn terms(world: &World) -> Vec<u64> {
 fn load(clients: u32, changed: &[(&str, u32)]) -> (f64, Duration, bool) {
     let (mut world, leader) = three_nodes(changed);
     world.host_mut(leader).unwrap().slowness = 10;
-    let (before, began) = (terms(&world), world.now());
+    let before = terms(&world);
+    let began = world.now();
     let writes = repeat(&mut world, leader, clients, SHORT, 6 * SECOND);
     let point = "SELECT n FROM t WHERE id = '00000000-0000-0000-0000-000000000000'";
     let reads = repeat(&mut world, leader, 1, point, 6 * SECOND);
-    let (mut writes, mut reads) = (finish(&mut world, &writes), finish(&mut world, &reads));
-    let (commits, mut times) = (writes.remove(""), reads.remove("").unwrap());
+    let mut writes = finish(&mut world, &writes);
+    let mut reads = finish(&mut world, &reads);
+    let commits = writes.remove("");
+    let mut times = reads.remove("").unwrap();
     times.sort();
     let rate = commits.map_or(0, |all| all.len()) as f64 / world.now().since(began).as_secs_f64();
     (rate, times[times.len() / 2], terms(&world) == before)
@@ -117,7 +124,8 @@ fn load(clients: u32, changed: &[(&str, u32)]) -> (f64, Duration, bool) {
 
 #[test]
 fn hundreds_of_clients_cause_no_election_and_do_not_delay_a_cheap_one() {
-    let ((peak, ..), (rate, read, is_calm)) = (load(16, &[]), load(400, &[]));
+    let (peak, ..) = load(16, &[]);
+    let (rate, read, is_calm) = load(400, &[]);
     assert!(is_calm && 0.8 * peak <= rate, "{rate:.0} of {peak:.0} commits a second");
     assert!(read < SECOND / 10, "{read:?}");
     let (_, read, is_calm) = load(400, &[("round_units", u32::MAX)]);
@@ -142,7 +150,8 @@ fn hundreds_of_waiters_send_few_more_messages_than_thirty() {
         assert_eq!(finish(&mut world, &answers)[""].len(), clients as usize);
         sent
     };
-    let (few, many) = (messages(30, &[]), messages(300, &[]));
+    let few = messages(30, &[]);
+    let many = messages(300, &[]);
     let unpaced = messages(300, &[("deadlock_reports_max", u32::MAX)]);
     assert!(many < 2 * few && 5 * few < unpaced, "{few}, {many}, {unpaced}");
 }
@@ -177,7 +186,8 @@ fn large_commits_wait_for_congested_stores_and_are_refused_without_doubt() {
     let late = repeat(&mut world, leader, 5, large, SECOND / 2);
     world.run_for(SECOND);
     congest(&mut world, false);
-    let (early, late) = (finish(&mut world, &early), finish(&mut world, &late));
+    let early = finish(&mut world, &early);
+    let late = finish(&mut world, &late);
     assert!(early.keys().eq([""]) && late.keys().eq(["53000"]), "{early:?} {late:?}");
     assert!(late["53000"].iter().all(|time| *time < SECOND / 10), "{late:?}");
     let rows = Puppet::at(&mut world, 2).ask(&mut world, "SELECT count(*) FROM t");
@@ -208,7 +218,8 @@ fn many_commits_share_several_entries() {
 fn requests_that_wait_for_a_transaction_do_not_keep_out_its_commit() {
     let (mut world, leader) = three_nodes(&[("served_max", 4)]);
     let gateway = leader.machine_number() % 3 + 1;
-    let (holder, other) = (Puppet::at(&mut world, gateway), Puppet::at(&mut world, gateway));
+    let holder = Puppet::at(&mut world, gateway);
+    let other = Puppet::at(&mut world, gateway);
     holder.run(&mut world, "INSERT INTO t VALUES (gen_random_uuid())");
     holder.run(&mut world, "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET n = 'held'");
     let sql = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT FROM t FOR UPDATE; COMMIT";

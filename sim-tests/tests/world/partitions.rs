@@ -48,7 +48,9 @@ fn a_transaction_whose_spilled_rows_were_aborted_cannot_read_on() {
         "SELECT v FROM t",
         "SELECT v FROM t WHERE id = 1 FOR KEY SHARE",
     ];
-    for (query, later) in queries.into_iter().flat_map(|own| [(own, "SELECT 1"), (own, "VACUUM")]) {
+    for (query, later) in
+        queries.into_iter().flat_map(|query| [(query, "SELECT 1"), (query, "VACUUM")])
+    {
         let mut cluster = Cluster::of(3);
         cluster.config.spill_bytes = 1;
         let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());

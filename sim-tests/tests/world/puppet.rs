@@ -120,7 +120,8 @@ impl Puppet {
 
     /// Sends a cancel request for this session to a machine. `flipped` are wrong bits of its secret.
     pub(crate) fn cancel_at(&self, world: &mut World, machine: u32, flipped: u32) {
-        let ((process, secret), other) = (self.0.borrow().key, Self::default());
+        let (process, secret) = self.0.borrow().key;
+        let other = Self::default();
         other.0.borrow_mut().cancel = Some((process, secret ^ flipped));
         world.add_client_at(NodeId::machine(machine), &[], Box::new(other));
     }

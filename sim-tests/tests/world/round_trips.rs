@@ -26,7 +26,7 @@ const TABLES: &str =
 fn third_node() -> (World, Puppet, Puppet) {
     // The statements of a test are further apart than the lease of production lasts.
     let knobs =
-        Knobs::from_fn(|own| if own.name == "catalog_lease" { 500 } else { own.production });
+        Knobs::from_fn(|knob| if knob.name == "catalog_lease" { 500 } else { knob.production });
     let mut world = start(3, |cluster| {
         cluster.config.initial_shard_count = 1;
         cluster.limits = vec![MachineLimits { knobs, settings: Vec::new() }];
@@ -68,11 +68,11 @@ fn a_statement_that_reads_no_row_of_its_snapshot_takes_no_timestamp() {
         ("INSERT INTO log (n) VALUES (1) RETURNING n", "1", [1, 0]),
         ("SELECT v FROM t WHERE k = 2", "15", [0, 0]),
     ];
-    rehearse(world, &session, &steps.map(|own| own.0));
+    rehearse(world, &session, &steps.map(|step| step.0));
     session.ask(world, BEGIN);
     other.run(world, "UPDATE t SET v = 5 WHERE k = 1");
     for (sql, answer, counts) in steps {
-        let count = |world: &World| ["TimestampKept", "LockedBeside"].map(|own| hits(world, own));
+        let count = |world: &World| ["TimestampKept", "LockedBeside"].map(|mark| hits(world, mark));
         other.run(world, "UPDATE t SET v = v + 5 WHERE k = 2 AND v < 15");
         let before = count(world);
         assert_eq!(session.ask(world, sql), answer, "{sql}");
@@ -108,7 +108,8 @@ fn an_insert_that_reads_rows_finds_those_that_were_committed_before_it() {
 #[test]
 fn an_insert_uses_a_table_that_was_created_before_it_in_an_earlier_schema() {
     let (mut world, session, other) = third_node();
-    let (world, insert) = (&mut world, "INSERT INTO log (n) VALUES (1)");
+    let world = &mut world;
+    let insert = "INSERT INTO log (n) VALUES (1)";
     other.run(world, "CREATE SCHEMA front");
     session.run(world, "SET search_path = front, public");
     rehearse(world, &session, &[insert]);
@@ -123,7 +124,8 @@ fn an_insert_uses_a_table_that_was_created_before_it_in_an_earlier_schema() {
 #[test]
 fn a_lock_beside_a_timestamp_does_not_follow_a_row_that_has_moved_before_its_statement() {
     let (mut world, session, other) = third_node();
-    let (world, update) = (&mut world, "UPDATE t SET v = v + 1 WHERE k = 1 RETURNING k, v");
+    let world = &mut world;
+    let update = "UPDATE t SET v = v + 1 WHERE k = 1 RETURNING k, v";
     for (change, answer) in [
         ("UPDATE t SET k = 11 WHERE k = 1", ""),
         ("UPDATE t SET k = 12, v = 3 WHERE k = 1; INSERT INTO t VALUES (1, 7)", "1|8"),

@@ -24,7 +24,8 @@ fn value(world: &mut World, client: &Remote, sql: &str) -> String {
 fn setval_takes_effect_on_all_nodes_at_once() {
     let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
     world.init();
-    let (one, two) = (Remote::of(&mut world), Remote::of(&mut world));
+    let one = Remote::of(&mut world);
+    let two = Remote::of(&mut world);
     let insert = "INSERT INTO t (v) VALUES (3) RETURNING id";
     value(&mut world, &one, "CREATE TABLE t (id serial PRIMARY KEY, v int)");
     assert_eq!(value(&mut world, &one, insert), "1");
@@ -43,7 +44,8 @@ fn a_busy_sequence_reserves_larger_blocks_unless_it_is_short() {
     for (ty, next) in [("bigint", "4033"), ("smallint", "2049")] {
         let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
         world.init();
-        let (one, two) = (Remote::of(&mut world), Remote::of(&mut world));
+        let one = Remote::of(&mut world);
+        let two = Remote::of(&mut world);
         value(&mut world, &one, &format!("CREATE SEQUENCE s AS {ty}"));
         assert_eq!(
             value(&mut world, &one, "SELECT max(nextval('s')) FROM generate_series(1, 2000)"),

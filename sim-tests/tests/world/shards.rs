@@ -42,7 +42,8 @@ fn the_frames_of_a_read_do_not_grow_with_the_shards() {
         "SELECT v FROM t WHERE owner = 7",
         "SELECT v FROM t WHERE id IN (1, 2, 3, 4, 5, 6, 7, 8, 9)",
     ];
-    let (one, many) = (frames(1, &queries), frames(16, &queries));
+    let one = frames(1, &queries);
+    let many = frames(16, &queries);
     for ((query, one), many) in queries.iter().zip(one).zip(many) {
         // The leaders may be on two other nodes instead of one.
         assert!(

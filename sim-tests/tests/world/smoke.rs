@@ -13,7 +13,8 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 pub(crate) fn run(run: Run) -> Report {
-    let (seed, folder) = (run.seed, std::env::var("SIM_TRACE").ok());
+    let seed = run.seed;
+    let folder = std::env::var("SIM_TRACE").ok();
     let run = Run { record: folder.is_some(), ..run };
     let result = scenario::run(&run);
     if let Some(folder) = folder {
@@ -27,10 +28,8 @@ pub(crate) fn run(run: Run) -> Report {
     result.unwrap_or_else(|finding| {
         // The search for the necessary faults can take minutes.
         eprintln!("seed {seed} has failed: {}", finding.violation);
-        let (shown, page) = (
-            Shown::of_failure(&run, finding.violation.checker),
-            format!("{}/seed-{seed}.html", env!("CARGO_TARGET_TMPDIR")),
-        );
+        let shown = Shown::of_failure(&run, finding.violation.checker);
+        let page = format!("{}/seed-{seed}.html", env!("CARGO_TARGET_TMPDIR"));
         std::fs::write(&page, shown.html()).expect("the folder is writable");
         eprintln!("{shown}page: {page}");
         panic!(
@@ -80,7 +79,8 @@ fn standard_seeds() {
         *errors.entry(state).or_insert(0u64) += count;
     }
     let inputs: u64 = reports.iter().map(|report| report.inputs).sum();
-    let (n, took) = (reports.len(), began.elapsed().as_secs_f64());
+    let n = reports.len();
+    let took = began.elapsed().as_secs_f64();
     println!(
         "{n} seeds: {committed} transactions acknowledged, {faults} faults, {simulated:.0} simulated s \
          in {took:.0} s, errors {errors:?}\n\

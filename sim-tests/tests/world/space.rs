@@ -85,7 +85,8 @@ fn only_the_fences_of_present_tables_stay() {
 #[test]
 fn a_reader_keeps_the_rows_of_a_table_with_a_short_life() {
     let mut world = with_ttl(Duration::from_secs(10));
-    let (writer, reader) = (Remote::of(&mut world), Remote::of(&mut world));
+    let writer = Remote::of(&mut world);
+    let reader = Remote::of(&mut world);
     writer.rows(
         &mut world,
         "BEGIN; CREATE TABLE t AS SELECT g, md5(g::text) FROM generate_series(1, 30000) g",

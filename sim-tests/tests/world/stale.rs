@@ -15,7 +15,8 @@ const SUM: &str = "SELECT sum(n) FROM t";
 /// Returns a cluster whose stale state has a table with a sum of 100.
 fn filled(nodes: u32) -> World {
     let mut world = start(nodes, |cluster| {
-        let (name, value) = ("replication.max_staleness_sec".to_owned(), "30".to_owned());
+        let name = "replication.max_staleness_sec".to_owned();
+        let value = "30".to_owned();
         cluster.config.tuning.sql.keys.push(ConfiguredKey { name, value, ..Default::default() });
         cluster.config.tuning.sql.staleness_max = 30 * SECOND;
     });
@@ -29,8 +30,9 @@ fn filled(nodes: u32) -> World {
 fn a_node_without_a_majority_refuses_writes_and_serves_stale_reads_for_a_limited_time() {
     for alone in [1, 3] {
         let world = &mut filled(3);
-        let (strong, writer, other) =
-            (Puppet::at(world, alone), Puppet::at(world, alone), Puppet::at(world, 2));
+        let strong = Puppet::at(world, alone);
+        let writer = Puppet::at(world, alone);
+        let other = Puppet::at(world, 2);
         let (stale, _) = Puppet::log_in(world, alone, STALE);
         writer.run(world, "BEGIN; UPDATE t SET n = 5 WHERE id = 1");
         inject(world, Fault::Partition(vec![n(alone)]));
@@ -98,7 +100,8 @@ fn a_running_write_survives_a_partition_of_three_seconds() {
 #[test]
 fn read_only_transactions_read_an_earlier_state_with_the_present_privileges() {
     let world = &mut filled(5);
-    let (owner, (reader, _)) = (Puppet::at(world, 1), Puppet::log_in(world, 5, STALE));
+    let owner = Puppet::at(world, 1);
+    let (reader, _) = Puppet::log_in(world, 5, STALE);
     owner.run(world, "CREATE ROLE ann; GRANT SELECT ON t TO ann");
     world.run_for(10 * SECOND);
     owner.run(world, "UPDATE t SET n = 2");
@@ -114,7 +117,8 @@ fn read_only_transactions_read_an_earlier_state_with_the_present_privileges() {
 #[test]
 fn a_transaction_that_is_older_than_the_closed_timestamp_commits_above_it() {
     let world = &mut filled(3);
-    let (writer, (reader, _)) = (Puppet::at(world, 1), Puppet::log_in(world, 2, STALE));
+    let writer = Puppet::at(world, 1);
+    let (reader, _) = Puppet::log_in(world, 2, STALE);
     writer.run(world, "BEGIN; INSERT INTO t VALUES (0, 50)");
     world.run_for(10 * SECOND);
     // The node of the reader leads no shard, so its reads leave no trace at a leader.
@@ -160,7 +164,8 @@ fn no_shard_closes_the_timestamp_of_a_commit_between_its_parts() {
 #[test]
 fn a_session_without_read_only_keeps_the_versions_for_a_partition() {
     let world = &mut filled(3);
-    let (other, reader) = (Puppet::at(world, 1), Puppet::at(world, 3));
+    let other = Puppet::at(world, 1);
+    let reader = Puppet::at(world, 3);
     reader.run(world, "SET consistency_level = bounded_staleness");
     assert_eq!(reader.ask(world, SUM), "100");
     world.run_for(5 * SECOND);

@@ -49,7 +49,7 @@ pub(crate) fn clean_runs(runner: &Runner, cases: &[Case]) -> Fallible<Vec<CleanR
     let progress = Progress::of(cases.len());
     let mut runs = runner
         .each(cases, |case| Ok((case.clone(), runner.run(case).inspect(|_| progress.count())?)))?;
-    for (case, outcome) in runs.extract_if(.., |own| own.1.failure.is_some()) {
+    for (case, outcome) in runs.extract_if(.., |run| run.1.failure.is_some()) {
         println!(
             "The unchanged code fails: {}\n  {}",
             case.command(),
@@ -74,16 +74,17 @@ fn attack(run: &impl Fn(&[u16]) -> Fallible<Option<String>>, targets: &[u16]) ->
 
 /// Returns the next runs: the position of a seed, and its targets. Shared runs have at most `width` seeds.
 fn next_runs(targets: &mut [Target], width: usize) -> Vec<(usize, Vec<u16>)> {
-    let are_alone = targets.iter().any(|own| own.tried == 0 && !own.untried.is_empty());
-    let first = targets.iter().filter_map(|own| own.untried.front().copied()).min().unwrap_or(0);
+    let are_alone = targets.iter().any(|target| target.tried == 0 && !target.untried.is_empty());
+    let first =
+        targets.iter().filter_map(|target| target.untried.front().copied()).min().unwrap_or(0);
     let mut seeds = BTreeMap::<_, Vec<_>>::new();
-    for own in targets {
-        while let Some(seed) = own
+    for target in targets {
+        while let Some(seed) = target
             .untried
-            .pop_front_if(|seed| if are_alone { own.tried == 0 } else { *seed < first + width })
+            .pop_front_if(|seed| if are_alone { target.tried == 0 } else { *seed < first + width })
         {
-            seeds.entry(seed).or_default().push((own.tried, own.number));
-            own.tried += 1;
+            seeds.entry(seed).or_default().push((target.tried, target.number));
+            target.tried += 1;
         }
     }
     let mut runs = Vec::new();
@@ -91,7 +92,7 @@ fn next_runs(targets: &mut [Target], width: usize) -> Vec<(usize, Vec<u16>)> {
         all.sort_unstable();
         while let Some((survived, _)) = all.first() {
             let size = (2 * survived + 1).min(GROUP_MAX).min(all.len());
-            runs.push((seed, all.drain(..size).map(|own| own.1).collect()));
+            runs.push((seed, all.drain(..size).map(|tried_target| tried_target.1).collect()));
         }
     }
     runs
@@ -104,26 +105,26 @@ pub(crate) fn attack_all(
     clean: &[CleanRun],
     with: fn(Case, Vec<u16>) -> Case,
 ) -> Fallible<()> {
-    while targets.iter().any(|own| !own.untried.is_empty()) {
+    while targets.iter().any(|target| !target.untried.is_empty()) {
         let runs = next_runs(targets, runner.jobs.get());
         let finds = runner.each(&runs, |(seed, numbers)| {
             let (case, before) = &clean[*seed];
             let seconds = SLOWDOWN_MAX * before.processor_s.ceil() as u64;
-            let run = |own: &[u16]| {
-                Ok(runner.run_within(&with(case.clone(), own.into()), seconds)?.failure)
+            let run = |group: &[u16]| {
+                Ok(runner.run_within(&with(case.clone(), group.into()), seconds)?.failure)
             };
             attack(&run, numbers)
         })?;
         for ((seed, _), finds) in runs.into_iter().zip(finds) {
-            for own in targets.iter_mut().filter(|own| own.found.is_none()) {
-                let Some((_, failure)) = finds.iter().find(|it| it.0 == own.number) else {
+            for target in targets.iter_mut().filter(|target| target.found.is_none()) {
+                let Some((_, failure)) = finds.iter().find(|find| find.0 == target.number) else {
                     continue;
                 };
                 eprintln!(
                     "{}: {failure}",
-                    with(clean[seed].0.clone(), vec![own.number]).arguments()
+                    with(clean[seed].0.clone(), vec![target.number]).arguments()
                 );
-                (own.found, own.untried) = (Some((seed, failure.clone())), VecDeque::new());
+                (target.found, target.untried) = (Some((seed, failure.clone())), VecDeque::new());
             }
         }
     }
@@ -136,8 +137,9 @@ mod tests {
 
     #[test]
     fn only_a_mutant_that_fails_alone_is_found() {
-        let fails = |own: &[u16]| own.contains(&3) || own.contains(&5) && own.contains(&6);
-        let run = |own: &[u16]| Ok(fails(own).then(String::new));
+        let fails =
+            |targets: &[u16]| targets.contains(&3) || targets.contains(&5) && targets.contains(&6);
+        let run = |targets: &[u16]| Ok(fails(targets).then(String::new));
         assert_eq!(attack(&run, &[1, 2, 3, 4, 5, 6, 7]).unwrap(), [(3, String::new())]);
     }
 

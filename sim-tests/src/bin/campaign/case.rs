@@ -58,7 +58,10 @@ fn limit_name(name: &str) -> Result<String, &'static str> {
 }
 
 fn checker(name: &str) -> Result<Checker, &'static str> {
-    Checker::ALL.into_iter().find(|own| own.to_string() == name).ok_or("no checker has this name")
+    Checker::ALL
+        .into_iter()
+        .find(|checker| checker.to_string() == name)
+        .ok_or("no checker has this name")
 }
 
 pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
@@ -101,7 +104,9 @@ impl Case {
     fn shrunk_to(&self, run: &Run) -> Self {
         let extras = match &run.extras {
             Extras::None => self.extras.clone(),
-            own => Some(list(own.of(run.seed).iter().map(|own| format!("{own:?}").to_lowercase()))),
+            extras => Some(list(
+                extras.of(run.seed).iter().map(|extra| format!("{extra:?}").to_lowercase()),
+            )),
         };
         let reset = run.default_limits.iter().cloned().collect();
         Self { extras, reset, skip: run.skipped.iter().copied().collect(), ..self.clone() }
@@ -192,7 +197,8 @@ impl Replay {
             },
             Err(finding) => {
                 let text = finding.violation.to_string();
-                let line = text.chars().take_while(|own| *own != '\n').take(300).collect();
+                let line =
+                    text.chars().take_while(|character| *character != '\n').take(300).collect();
                 Outcome { failure: Some(line), ..Outcome::default() }
             }
         };
@@ -228,7 +234,9 @@ impl Replay {
             && let Err(finding) = scenario::run(&run)
         {
             let wanted = cause(&finding.violation.to_string());
-            run = shrink(run, finding.violation.checker, |own| cause(&own.to_string()) == wanted);
+            run = shrink(run, finding.violation.checker, |violation| {
+                cause(&violation.to_string()) == wanted
+            });
         }
         (run.record, run.recording) = (self.trace.is_some(), self.html.is_some());
         let result = scenario::run(&run);

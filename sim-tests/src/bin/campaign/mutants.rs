@@ -44,7 +44,8 @@ fn named(sites: &[ProbeSite]) -> Vec<(String, &ProbeSite)> {
 
 impl Mutants {
     pub(crate) fn run(self) -> Fallible<bool> {
-        let (sites, runner) = (probes::required()?, self.seeds.runner()?);
+        let sites = probes::required()?;
+        let runner = self.seeds.runner()?;
         let harmless = std::fs::read_to_string(&self.harmless)
             .map_err(|error| format!("{}: {error}", self.harmless.display()))?;
         let mut mutants = named(&sites);
@@ -62,7 +63,7 @@ impl Mutants {
         let mut clean = clean_runs(&runner, &cases)?;
         clean.sort_by(|a, b| a.1.processor_s.total_cmp(&b.1.processor_s));
         let mut targets = Vec::from_iter(
-            mutants.iter().map(|(_, own)| Target::new(own.number, own.number, &clean)),
+            mutants.iter().map(|(_, site)| Target::new(site.number, site.number, &clean)),
         );
         attack_all(&runner, &mut targets, &clean, |case, mutant| Case { mutant, ..case })?;
         for ((name, site), Target { number, tried, found, .. }) in mutants.iter().zip(&targets) {
@@ -72,7 +73,7 @@ impl Mutants {
             };
             println!("{name}\n    line {}, mutant {number} {result}", site.lines[0]);
         }
-        let found = targets.iter().filter(|own| own.found.is_some()).count();
+        let found = targets.iter().filter(|target| target.found.is_some()).count();
         println!("{found} of {} mutants were found", targets.len());
         Ok(0 < drawn
             && clean.len() == cases.len()

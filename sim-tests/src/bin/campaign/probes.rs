@@ -16,8 +16,8 @@ impl ProbeSet {
     /// Adds the probes of `other`. Returns whether one was new.
     pub(crate) fn add(&mut self, other: &Self) -> bool {
         self.0.resize(self.0.len().max(other.0.len()), 0);
-        let is_new = self.0.iter().zip(&other.0).any(|(own, other)| other & !own != 0);
-        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own |= other);
+        let is_new = self.0.iter().zip(&other.0).any(|(own_word, other)| other & !own_word != 0);
+        self.0.iter_mut().zip(&other.0).for_each(|(own_word, other)| *own_word |= other);
         is_new
     }
 }
@@ -77,6 +77,6 @@ mod tests {
         let mut all = ProbeSet::from_iter([1, 64]);
         assert!(!all.add(&ProbeSet::from_iter([64])));
         assert!(all.add(&ProbeSet::from_iter([1, 200])));
-        assert_eq!(Vec::from_iter((0..999).filter(|own| all.contains(*own))), [1, 64, 200]);
+        assert_eq!(Vec::from_iter((0..999).filter(|probe| all.contains(*probe))), [1, 64, 200]);
     }
 }

@@ -53,8 +53,9 @@ impl Reach {
             println!("{module:8} {percent:5.1} % of {all} lines");
         }
         if !sites.is_empty() {
-            let rows =
-                missed.iter().map(|((file, name), own)| format!("{file} {name} {}\n", list(own)));
+            let rows = missed
+                .iter()
+                .map(|((file, name), lines)| format!("{file} {name} {}\n", list(lines)));
             let path = folder.join("uncovered.txt");
             std::fs::write(&path, String::from_iter(rows))?;
             println!("The other lines are in {}.", path.display());

@@ -73,7 +73,8 @@ impl Runner {
         }
         let journal =
             File::options().create(true).read(true).append(true).open(build.join("runs.tsv"))?;
-        let (mut known, mut offset) = (BTreeMap::new(), 0);
+        let mut known = BTreeMap::new();
+        let mut offset = 0;
         for line in BufReader::new(&journal).split(b'\n') {
             let line = line?;
             if let Some((arguments, outcome)) = str::from_utf8(&line).unwrap_or("").split_once('\t')
@@ -117,7 +118,7 @@ impl Runner {
         }
         let idle = || self.idle.lock().map_err(|_| "a thread has panicked");
         let used = idle()?.pop();
-        let first = used.map(|own| own.run(&arguments, seconds)).transpose()?;
+        let first = used.map(|worker| worker.run(&arguments, seconds)).transpose()?;
         let start = || Worker::start(&self.program)?.run(&arguments, seconds);
         let (outcome, worker) = match first {
             // Earlier runs may have leaked the memory that this one lacks.
@@ -134,7 +135,8 @@ impl Runner {
             return Ok(outcome);
         }
         // The line break comes first, so that a torn line does not damage the next one.
-        let (json, mut journal) = (serde_json::to_string(&outcome)?, &self.journal);
+        let json = serde_json::to_string(&outcome)?;
+        let mut journal = &self.journal;
         let mut known = self.known.lock().map_err(|_| "a thread has panicked")?;
         journal.write_all(format!("\n{arguments}\t{json}").as_bytes())?;
         known.insert(arguments, (journal.stream_position()? - json.len() as u64, json.len()));
@@ -151,8 +153,8 @@ impl Runner {
         let worker = || -> Fallible<Vec<(usize, R)>> {
             let positions = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
             let stop = |_: &_| next.store(items.len(), Relaxed);
-            let own = positions.take_while(|at| *at < items.len());
-            own.map(|at| Ok((at, work(&items[at]).inspect_err(stop)?))).collect()
+            let own_positions = positions.take_while(|at| *at < items.len());
+            own_positions.map(|at| Ok((at, work(&items[at]).inspect_err(stop)?))).collect()
         };
         std::thread::scope(|scope| {
             let mut results = BTreeMap::new();

@@ -69,8 +69,10 @@ impl Tally {
 
 impl Search {
     fn explore(&self, runner: &Runner) -> Fallible<Tally> {
-        let (range, count) = (self.seeds.range(), self.seeds.count.get());
-        let (mut tally, mut rng) = (Tally::default(), Rng::stream(range.start, "variants"));
+        let range = self.seeds.range();
+        let count = self.seeds.count.get();
+        let mut tally = Tally::default();
+        let mut rng = Rng::stream(range.start, "variants");
         let progress = Progress::of(count as usize);
         println!("seeds {} to {}", range.start, range.end - 1);
         for first in range.clone().step_by(ROUND_SEEDS as usize) {
@@ -119,7 +121,8 @@ impl Search {
     }
 
     pub(crate) fn run(self) -> Fallible<bool> {
-        let (runner, folder) = (self.seeds.runner()?, &self.seeds.folder);
+        let runner = self.seeds.runner()?;
+        let folder = &self.seeds.folder;
         let Tally { runs, sums, reach, kept, failures } = self.explore(&runner)?;
         let Outcome { committed, undecided, simulated_s, processor_s, .. } = sums;
         let failed: usize = failures.values().map(Vec::len).sum();
@@ -155,7 +158,8 @@ mod tests {
 
     #[test]
     fn variants_come_from_runs_that_reach_something_new() {
-        let (mut tally, mut rng) = (Tally::default(), Rng::new(1));
+        let mut tally = Tally::default();
+        let mut rng = Rng::new(1);
         for (seed, mark) in [(1, "a"), (2, "a"), (3, "b")] {
             let outcome = Outcome { marks: [mark.to_owned()].into(), ..Outcome::default() };
             tally.add(Case { seed, ..Case::default() }, outcome);

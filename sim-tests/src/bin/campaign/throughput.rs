@@ -108,7 +108,9 @@ impl Throughput {
     pub(crate) fn run(&self) -> Fallible<bool> {
         let file = self.costs.as_ref().map(std::fs::read_to_string).transpose()?;
         let costs: Costs = toml::from_str(file.as_deref().unwrap_or(include_str!("costs.toml")))?;
-        let (costs, usages, mut world) = (Rc::new(costs), Usages::default(), self.loaded()?);
+        let costs = Rc::new(costs);
+        let usages = Usages::default();
+        let mut world = self.loaded()?;
         for id in world.ids() {
             let host = world.host_mut(id).ok_or("a machine is missing")?;
             host.costs = Box::new(Meter::new(id, self.cores.into(), costs.clone(), usages.clone()));
@@ -150,7 +152,9 @@ impl Throughput {
         let scripts = MIX.into_iter().map(script).collect::<Result<_, _>>()?;
         let variables = vec![("warehouses".to_owned(), self.warehouses())];
         let application = Application::new(Source::new("schema", ""), scripts, variables, 0)?;
-        let (seen, setting, mut started) = (Rc::default(), Setting::new(1), 0);
+        let seen = Rc::default();
+        let setting = Setting::new(1);
+        let mut started = 0;
         let mut open = vec![0; default_cell_count(self.cores.into())];
         for _ in 0..self.clients {
             let cell = place_connection(&open, DIRECT_CONNECTIONS);

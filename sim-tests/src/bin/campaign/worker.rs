@@ -54,7 +54,8 @@ impl Worker {
         arguments: &str,
         seconds: u64,
     ) -> Fallible<(Outcome, Option<Self>)> {
-        let (mut line, input) = (String::new(), self.child.stdin.as_mut());
+        let mut line = String::new();
+        let input = self.child.stdin.as_mut();
         writeln!(
             input.ok_or("a worker has no input")?,
             "replay {arguments} --limit {seconds} --json"

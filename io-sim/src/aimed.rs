@@ -39,7 +39,7 @@ pub enum FaultTarget {
 
 /// The kind of failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Blow {
+pub enum FaultAction {
     /// The node that has passed the mark loses power before any effect of that input.
     CrashBefore,
     /// The machine loses power.
@@ -96,7 +96,7 @@ pub struct AimedFault {
     /// The node that fails.
     pub target: FaultTarget,
     /// The kind of failure.
-    pub blow: Blow,
+    pub action: FaultAction,
     /// Delay between the hit and the failure. Without one, a fault of messages or stores affects the step's own effects.
     pub delay: Duration,
     /// How long the failure lasts.
@@ -115,7 +115,7 @@ impl AimedFault {
                 rng,
                 &[FaultTarget::Partner, FaultTarget::ShardLeader, FaultTarget::Oracle],
             ),
-            blow: one_of(rng, &[Blow::Crash, Blow::Kill, Blow::Pause]),
+            action: one_of(rng, &[FaultAction::Crash, FaultAction::Kill, FaultAction::Pause]),
             delay: Duration::from_micros(rng.below(delay_max_us)),
             down: Duration::from_millis(rng.between(10, 3_000)),
         }
@@ -123,7 +123,11 @@ impl AimedFault {
 
     /// Draws a split in the middle of a transaction, which its gateway misses.
     pub fn split(rng: &mut Rng) -> Self {
-        Self { target: FaultTarget::Partner, blow: Blow::Split, ..Self::draw(rng, &DATA_STEPS) }
+        Self {
+            target: FaultTarget::Partner,
+            action: FaultAction::Split,
+            ..Self::draw(rng, &DATA_STEPS)
+        }
     }
 
     /// Draws a split that begins while a proposal of its shard cannot commit.
@@ -132,7 +136,7 @@ impl AimedFault {
             mark: one_of(rng, &[Mark::CommitProposed, Mark::PrepareProposed]),
             skipped: 0,
             target: FaultTarget::Here,
-            blow: Blow::SplitStalled,
+            action: FaultAction::SplitStalled,
             delay: Duration::ZERO,
             down: Duration::from_millis(rng.between(1_500, 3_000)),
         }
@@ -158,10 +162,10 @@ impl World {
                 continue;
             }
             let aimed = waiting.remove(at);
-            self.note(format_args!("fault: {id} passes {}, {:?}", hit.mark.name(), aimed.blow));
+            self.note(format_args!("fault: {id} passes {}, {:?}", hit.mark.name(), aimed.action));
             let Some(fault) = self.fault_of(aimed, id, hit) else { continue };
             match fault {
-                _ if aimed.blow == Blow::CrashBefore => {
+                _ if aimed.action == FaultAction::CrashBefore => {
                     self.inject(fault);
                     return false;
                 }
@@ -200,43 +204,49 @@ impl World {
         let messages = |links, harm| part(PartFault::Messages(MessageFault::on(links, harm)));
         let cut = messages(AffectedLinks::Around(id), MessageHarm::Lose);
         let hashes = self.hosts.values().find_map(|host| host.node.as_ref()?.hashes(data_shard));
-        Some(match aimed.blow {
-            Blow::CrashBefore => Fault::Crash(here, down),
-            Blow::Crash => Fault::Crash(id, down),
-            Blow::Kill => Fault::Kill(id, down),
-            Blow::Pause => Fault::Pause(id, down),
-            Blow::CrashOthers => Fault::Outage(self.others(id), down),
-            Blow::CrashAll => Fault::CrashAll(down),
-            Blow::Cut => cut,
-            Blow::Sent(harm) => messages(AffectedLinks::From(id), harm),
-            Blow::Received(harm) => messages(AffectedLinks::To(id), harm),
-            Blow::StopShard => part(PartFault::Messages(MessageFault::stop(shard))),
-            Blow::MuteShard => part(PartFault::Messages(MessageFault::mute(shard))),
-            Blow::StopSystemShard => part(PartFault::Messages(MessageFault::stop(SYSTEM_SHARD))),
-            Blow::Store(harm) => {
+        Some(match aimed.action {
+            FaultAction::CrashBefore => Fault::Crash(here, down),
+            FaultAction::Crash => Fault::Crash(id, down),
+            FaultAction::Kill => Fault::Kill(id, down),
+            FaultAction::Pause => Fault::Pause(id, down),
+            FaultAction::CrashOthers => Fault::Outage(self.others(id), down),
+            FaultAction::CrashAll => Fault::CrashAll(down),
+            FaultAction::Cut => cut,
+            FaultAction::Sent(harm) => messages(AffectedLinks::From(id), harm),
+            FaultAction::Received(harm) => messages(AffectedLinks::To(id), harm),
+            FaultAction::StopShard => part(PartFault::Messages(MessageFault::stop(shard))),
+            FaultAction::MuteShard => part(PartFault::Messages(MessageFault::mute(shard))),
+            FaultAction::StopSystemShard => {
+                part(PartFault::Messages(MessageFault::stop(SYSTEM_SHARD)))
+            }
+            FaultAction::Store(harm) => {
                 let node = Some(id);
                 let shard = hit.shard;
                 part(PartFault::Store(StoreFault { node, shard, operation: None, harm }))
             }
-            Blow::StallLog => part(PartFault::Log(id)),
-            Blow::LoseLog => {
+            FaultAction::StallLog => part(PartFault::Log(id)),
+            FaultAction::LoseLog => {
                 self.after(aimed.delay + down / 4, Event::Fault(Fault::Compact(id)));
                 self.after(aimed.delay + down * 3 / 4, Event::Fault(Fault::Crash(id, down)));
                 part(PartFault::Log(id))
             }
-            Blow::StallApply => part(PartFault::Apply(id)),
-            Blow::Purge => Fault::Compact(id),
-            Blow::Drain => part(PartFault::Drain(id)),
-            Blow::HandOver => Fault::HandOver(shard),
-            Blow::Split | Blow::SplitStalled => {
+            FaultAction::StallApply => part(PartFault::Apply(id)),
+            FaultAction::Purge => Fault::Compact(id),
+            FaultAction::Drain => part(PartFault::Drain(id)),
+            FaultAction::HandOver => Fault::HandOver(shard),
+            FaultAction::Split | FaultAction::SplitStalled => {
                 // The first hash is no valid border, so the shard chooses one.
                 let split = Change::Split(hashes?.first, hashes?.first);
                 self.after(Duration::ZERO, Event::Fault(Fault::Topology(split)));
                 let kind = Some(PeerMessageKind::Entries);
                 let entries = MessageFault { kind, ..MessageFault::stop(data_shard) };
-                if aimed.blow == Blow::Split { cut } else { part(PartFault::Messages(entries)) }
+                if aimed.action == FaultAction::Split {
+                    cut
+                } else {
+                    part(PartFault::Messages(entries))
+                }
             }
-            Blow::Merge => Fault::Topology(Change::Merge(hashes?.first)),
+            FaultAction::Merge => Fault::Topology(Change::Merge(hashes?.first)),
         })
     }
 }

@@ -9,7 +9,7 @@ use shardforge_core::base::rng::Rng;
 use crate::aimed::AimedFault;
 use crate::degradation::Degradation;
 use crate::disk::LogDamage;
-use crate::net::Weather;
+use crate::net::NetworkFaults;
 use crate::parts::PartFault;
 use crate::topology::Change;
 
@@ -257,7 +257,7 @@ impl FaultClass {
         Self::StepWall,
     ];
     /// Classes of faults that last for the whole safety phase.
-    pub const WEATHER: [Self; 4] = [Self::Loss, Self::Duplication, Self::Tail, Self::Drift];
+    pub const NETWORK_FAULTS: [Self; 4] = [Self::Loss, Self::Duplication, Self::Tail, Self::Drift];
     /// Classes that [`FaultPlan::add_parts`] draws.
     pub const PARTS: [Self; 9] = [
         Self::Marks,
@@ -294,7 +294,7 @@ pub struct FaultPlan {
     /// Faults with their times, in order.
     pub events: Vec<(Duration, Fault)>,
     /// Network conditions during the safety phase.
-    pub weather: Weather,
+    pub network_faults: NetworkFaults,
     /// The largest clock drift, in parts per million.
     pub drift_ppm: u64,
     /// The enabled classes.
@@ -316,7 +316,7 @@ impl FaultPlan {
     pub fn none() -> Self {
         Self {
             events: Vec::new(),
-            weather: Weather::default(),
+            network_faults: NetworkFaults::default(),
             drift_ppm: 0,
             classes: Vec::new(),
             store_times: StoreTimes::default(),
@@ -327,7 +327,7 @@ impl FaultPlan {
     /// Draws the enabled classes and the times of their faults, within a safety phase of `length`.
     pub fn draw(rng: &mut Rng, nodes: &[NodeId], length: Duration) -> Self {
         let mut plan = Self::none();
-        plan.draw_weather(rng);
+        plan.draw_network_faults(rng);
         let strikes: Vec<FaultClass> =
             FaultClass::EVENTS.into_iter().filter(|_| rng.chance(CLASS_ON)).collect();
         let strikes = if strikes.is_empty() { vec![FaultClass::Crash] } else { strikes };
@@ -351,18 +351,18 @@ impl FaultPlan {
         plan
     }
 
-    fn draw_weather(&mut self, rng: &mut Rng) {
-        self.weather.latency_us = 100 << rng.below(6);
+    fn draw_network_faults(&mut self, rng: &mut Rng) {
+        self.network_faults.latency_us = 100 << rng.below(6);
         if rng.chance(0.4) {
-            self.weather.loss = [0.001, 0.01, 0.05, 0.2][rng.below(4) as usize];
+            self.network_faults.loss = [0.001, 0.01, 0.05, 0.2][rng.below(4) as usize];
             self.classes.push(FaultClass::Loss);
         }
         if rng.chance(0.4) {
-            self.weather.duplication = [0.01, 0.1, 0.4][rng.below(3) as usize];
+            self.network_faults.duplication = [0.01, 0.1, 0.4][rng.below(3) as usize];
             self.classes.push(FaultClass::Duplication);
         }
         if rng.chance(0.3) {
-            self.weather.tail = [0.001, 0.01][rng.below(2) as usize];
+            self.network_faults.tail = [0.001, 0.01][rng.below(2) as usize];
             self.classes.push(FaultClass::Tail);
         }
         if rng.chance(0.5) {

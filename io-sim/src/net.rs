@@ -9,7 +9,7 @@ use shardforge_core::base::rng::Rng;
 
 /// Probabilities of network faults, and the latency.
 #[derive(Clone, Debug)]
-pub struct Weather {
+pub struct NetworkFaults {
     /// Mean one-way latency in microseconds.
     pub latency_us: u64,
     /// Probability that a frame is lost.
@@ -24,7 +24,7 @@ pub struct Weather {
     pub disturbs_orders: bool,
 }
 
-impl Default for Weather {
+impl Default for NetworkFaults {
     fn default() -> Self {
         Self {
             latency_us: 200,
@@ -41,7 +41,7 @@ impl Default for Weather {
 #[derive(Clone, Debug, Default)]
 pub struct Net {
     /// Loss, duplication and latency.
-    pub weather: Weather,
+    pub network_faults: NetworkFaults,
     cut: BTreeSet<(NodeId, NodeId)>,
     clients_cut: BTreeSet<NodeId>,
     /// A node that receives all frames later, and the delay.
@@ -60,7 +60,7 @@ impl Net {
     /// Sends a frame. Returns the delay of each delivery: none if the frame is lost, two if it is duplicated.
     pub fn send(&mut self, rng: &mut Rng, from: NodeId, to: NodeId) -> Vec<Duration> {
         self.sent += 1;
-        if self.cut.contains(&(from, to)) || rng.chance(self.weather.loss) {
+        if self.cut.contains(&(from, to)) || rng.chance(self.network_faults.loss) {
             self.lost += 1;
             return Vec::new();
         }
@@ -69,7 +69,7 @@ impl Net {
             .filter(|(node, _)| *node == to)
             .map_or(Duration::ZERO, |(_, delay)| delay);
         let mut arrivals = vec![self.latency(rng) + delay];
-        if rng.chance(self.weather.duplication) {
+        if rng.chance(self.network_faults.duplication) {
             let late = if rng.chance(0.1) { rng.between(1, 20_000) } else { rng.between(1, 50) };
             arrivals.push(self.latency(rng) + Duration::from_millis(late));
         }
@@ -78,7 +78,7 @@ impl Net {
 
     /// Returns an extra delay for a frame. It is usually zero, otherwise longer than most timeouts.
     pub fn lateness(&self, rng: &mut Rng) -> Duration {
-        if self.weather.late == 0.0 || !rng.chance(self.weather.late) {
+        if self.network_faults.late == 0.0 || !rng.chance(self.network_faults.late) {
             return Duration::ZERO;
         }
         Duration::from_millis(rng.between(1_500, 20_000))
@@ -89,8 +89,8 @@ impl Net {
         // Not exponential: results of `ln` differ between platforms. A sum of uniform numbers is exact and has
         // the same mean.
         let units = rng.below(1_000) + rng.below(1_000);
-        let mut us = self.weather.latency_us * units / 1_000;
-        if rng.chance(self.weather.tail) {
+        let mut us = self.network_faults.latency_us * units / 1_000;
+        if rng.chance(self.network_faults.tail) {
             us *= 100;
         }
         Duration::from_micros(us.max(1))

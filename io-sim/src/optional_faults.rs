@@ -7,7 +7,7 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::mark::Mark;
 
-use crate::aimed::{AimedFault, Blow, COMMIT_STEPS, FaultTarget, SCHEMA_STEPS};
+use crate::aimed::{AimedFault, COMMIT_STEPS, FaultAction, FaultTarget, SCHEMA_STEPS};
 use crate::fault::{Fault, FaultClass, FaultPlan, LoneHolder};
 use crate::world::{Event, World};
 
@@ -29,7 +29,7 @@ impl FaultPlan {
 
         // Slow down frames, flushes and the installation of snapshots.
         if rng.chance(CLASS_ON) {
-            self.weather.late = [0.000_1, 0.001, 0.01][rng.below(3) as usize];
+            self.network_faults.late = [0.000_1, 0.001, 0.01][rng.below(3) as usize];
             self.classes.push(FaultClass::LateFrames);
         }
         if rng.chance(CLASS_ON) {
@@ -55,7 +55,7 @@ impl FaultPlan {
             self.add_lone_holder(&mut rng, nodes, length);
         }
         if Rng::stream(seed, "orders").chance(0.5) {
-            self.weather.disturbs_orders = true;
+            self.network_faults.disturbs_orders = true;
             self.classes.push(FaultClass::Orders);
         }
         self.add_late_replies(seed, length);
@@ -125,7 +125,7 @@ impl FaultPlan {
         self.classes.push(FaultClass::AimedFault);
         let drawn =
             AimedFault::draw(&mut Rng::stream(seed, "stranded fence"), &[Mark::FenceProposed]);
-        let aimed = AimedFault { target: FaultTarget::Partner, blow: Blow::Kill, ..drawn };
+        let aimed = AimedFault { target: FaultTarget::Partner, action: FaultAction::Kill, ..drawn };
         self.events.push((length.saturating_sub(Duration::from_secs(1)), Fault::Aimed(aimed)));
     }
 
@@ -139,7 +139,7 @@ impl FaultPlan {
                 mark: Mark::CommitProposed,
                 skipped: 0,
                 target: FaultTarget::Partner,
-                blow: Blow::CrashOthers,
+                action: FaultAction::CrashOthers,
                 delay: Duration::from_micros(rng.below(1_500)),
                 down,
             };

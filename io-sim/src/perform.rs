@@ -93,7 +93,7 @@ impl World {
     }
 
     fn send_frame(&mut self, from: NodeId, to: NodeId, mut frame: PeerFrame) {
-        if self.net.weather.disturbs_orders {
+        if self.net.network_faults.disturbs_orders {
             frame.messages.retain(|message| self.disturb_order(from, to, message));
         }
         frame.messages.extend(self.net.delayed.remove(&(from, to)).into_iter().flatten());

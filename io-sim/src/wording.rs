@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 
-use crate::aimed::{AimedFault, Blow, FaultTarget};
+use crate::aimed::{AimedFault, FaultAction, FaultTarget};
 use crate::degradation::{Damage, Degradation};
 use crate::fault::{Fault, FaultPlan, LoneHolder};
 use crate::parts::{AffectedLinks, MessageHarm, PartFault, StoreHarm};
@@ -115,31 +115,35 @@ impl AimedFault {
             FaultTarget::ShardLeader => "the leader of its shard",
             FaultTarget::Oracle => "the leader of the system shard",
         };
-        let blow = match self.blow {
-            Blow::CrashBefore => "that node loses power before the step has an effect".to_owned(),
-            Blow::Crash => format!("{target} loses power"),
-            Blow::Kill => format!("{target} is killed"),
-            Blow::Pause => format!("{target} is paused"),
-            Blow::CrashOthers => format!("{target} is the only node with power"),
-            Blow::CrashAll => "all nodes lose power".to_owned(),
-            Blow::Cut => format!("{target} is cut off"),
-            Blow::Sent(harm) => format!("messages from {target} {}", harm.predicate()),
-            Blow::Received(harm) => format!("messages to {target} {}", harm.predicate()),
-            Blow::StopShard => "its shard stops".to_owned(),
-            Blow::MuteShard => "the replies of its shard are lost".to_owned(),
-            Blow::StopSystemShard => "the system shard stops".to_owned(),
-            Blow::Store(harm) => format!("store operations of {target} {}", harm.predicate()),
-            Blow::LoseLog => format!("the log of {target} stalls until it loses power"),
-            Blow::StallLog => format!("the log of {target} stalls"),
-            Blow::StallApply => format!("{target} applies no entries"),
-            Blow::Purge => format!("{target} purges its log"),
-            Blow::Drain => format!("{target} is asked to stop"),
-            Blow::HandOver => "the leader of its shard hands over".to_owned(),
-            Blow::Split => format!("{target} is cut off during a split"),
-            Blow::SplitStalled => "its shard is split while its entries are lost".to_owned(),
-            Blow::Merge => "its shard is merged".to_owned(),
+        let action = match self.action {
+            FaultAction::CrashBefore => {
+                "that node loses power before the step has an effect".to_owned()
+            }
+            FaultAction::Crash => format!("{target} loses power"),
+            FaultAction::Kill => format!("{target} is killed"),
+            FaultAction::Pause => format!("{target} is paused"),
+            FaultAction::CrashOthers => format!("{target} is the only node with power"),
+            FaultAction::CrashAll => "all nodes lose power".to_owned(),
+            FaultAction::Cut => format!("{target} is cut off"),
+            FaultAction::Sent(harm) => format!("messages from {target} {}", harm.predicate()),
+            FaultAction::Received(harm) => format!("messages to {target} {}", harm.predicate()),
+            FaultAction::StopShard => "its shard stops".to_owned(),
+            FaultAction::MuteShard => "the replies of its shard are lost".to_owned(),
+            FaultAction::StopSystemShard => "the system shard stops".to_owned(),
+            FaultAction::Store(harm) => {
+                format!("store operations of {target} {}", harm.predicate())
+            }
+            FaultAction::LoseLog => format!("the log of {target} stalls until it loses power"),
+            FaultAction::StallLog => format!("the log of {target} stalls"),
+            FaultAction::StallApply => format!("{target} applies no entries"),
+            FaultAction::Purge => format!("{target} purges its log"),
+            FaultAction::Drain => format!("{target} is asked to stop"),
+            FaultAction::HandOver => "the leader of its shard hands over".to_owned(),
+            FaultAction::Split => format!("{target} is cut off during a split"),
+            FaultAction::SplitStalled => "its shard is split while its entries are lost".to_owned(),
+            FaultAction::Merge => "its shard is merged".to_owned(),
         };
-        format!("when {}, {blow}", self.mark.clause())
+        format!("when {}, {action}", self.mark.clause())
     }
 }
 
@@ -202,13 +206,13 @@ impl fmt::Display for PartFault {
 impl FaultPlan {
     /// Returns a phrase for each fault that lasts as long as the plan.
     pub fn conditions(&self) -> Vec<String> {
-        let weather = &self.weather;
+        let network_faults = &self.network_faults;
         let times = self.store_times;
         let shares = [
-            (weather.loss, "of the frames are lost"),
-            (weather.duplication, "of the frames come twice"),
-            (weather.tail, "of the frames are 100 times slower"),
-            (weather.late, "of the frames are seconds late"),
+            (network_faults.loss, "of the frames are lost"),
+            (network_faults.duplication, "of the frames come twice"),
+            (network_faults.tail, "of the frames are 100 times slower"),
+            (network_faults.late, "of the frames are seconds late"),
             (self.drift_ppm as f64 / 1e6, "is the largest drift of a clock"),
         ];
         let shares = shares.into_iter().filter(|(share, _)| 0.0 < *share);
@@ -217,7 +221,11 @@ impl FaultPlan {
         shares
             .map(|(share, what)| format!("{:.2} % {what}", share * 100.0))
             .chain(delays.map(|(time, what)| format!("{what} takes {} ms more", time.as_millis())))
-            .chain(weather.disturbs_orders.then(|| "old orders for replicas come again".to_owned()))
+            .chain(
+                network_faults
+                    .disturbs_orders
+                    .then(|| "old orders for replicas come again".to_owned()),
+            )
             .collect()
     }
 }

@@ -292,7 +292,7 @@ impl World {
 
     /// Schedules the faults of a plan, counted from now, and applies its network conditions and store times.
     pub fn schedule(&mut self, plan: &FaultPlan) {
-        self.net.weather = plan.weather.clone();
+        self.net.network_faults = plan.network_faults.clone();
         self.limit_damage(plan);
         self.flush_time = plan.store_times.flush;
         for host in self.hosts.values_mut() {
@@ -354,7 +354,7 @@ impl World {
         self.queue.retain(|Reverse(planned)| !matches!(*planned.event, Event::Fault(_)));
         self.net.heal();
         self.ack_crash = None;
-        self.net.weather = crate::net::Weather::default();
+        self.net.network_faults = crate::net::NetworkFaults::default();
         for id in self.ids() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             host.sync_time = SYNC_TIME;

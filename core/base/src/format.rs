@@ -131,7 +131,7 @@ formats! {
     ROW: "row", version 1, oldest 1;
     /// The key of a row or of an index entry, without a version byte: `value::codec`.
     ROW_KEY: "row-key", version 1, oldest 1;
-    /// The terms of a value in an inverted index, without a version byte: `value::terms`.
+    /// The terms of a value in an inverted index, without a version byte: `value::inverted`.
     TERM: "term", version 1, oldest 1;
 
     /// The keys of the system tables, without a version byte: `planner::catalog::system_table`.
@@ -181,7 +181,7 @@ formats! {
     SNAPSHOT_CHUNK: "snapshot-chunk", version 1, oldest 1;
     /// Rows of a backup.
     BACKUP_BLOCK: "backup-block", version 1, oldest 1;
-    /// A part of a query for another node, or its output: `value::vector::wire`.
+    /// A part of a query for another node, or its output: `value::columnar::wire`.
     FRAGMENT: "fragment", version 1, oldest 1;
     /// A message between nodes: `node::message`. A node refuses the frames of an unsupported version.
     PEER_MESSAGE: "peer-message", version 1, oldest 1;

@@ -1,6 +1,6 @@
 //! DROP for the kinds of objects that users cannot create. Such an object is missing or built in.
 
-use crate::{names, permit};
+use crate::{authorize, names};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{DropAbsent, ObjectName};
@@ -48,7 +48,7 @@ async fn missing(
         kind => (kind, None),
     };
     for schema in dropped.within.iter().chain([name]).filter_map(ObjectName::schema) {
-        permit::authorize_schema(context, catalog, &schema.text, privilege::USAGE)?;
+        authorize::authorize_schema(context, catalog, &schema.text, privilege::USAGE)?;
     }
     let relation = names::find(context, catalog, name)?;
     let what = format!("{} \"{name}\"", kind.to_lowercase());

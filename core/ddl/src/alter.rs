@@ -1,6 +1,6 @@
 //! CREATE INDEX, and the replacement of a table's descriptor.
 
-use crate::fill::{self, Filling};
+use crate::backfill::{self, Filling};
 use crate::index_job;
 use crate::inherit::{self, Recursion};
 use crate::{lock, names};
@@ -88,7 +88,7 @@ pub(crate) async fn create_index(
     if has_entries && is_online {
         index_job::begin(&mut new, at, None, context);
     } else if has_entries {
-        fill::table(context, table, &new, &Filling { indexes: vec![at], ..Filling::default() })
+        backfill::table(context, table, &new, &Filling { indexes: vec![at], ..Filling::default() })
             .await?;
     }
     replace(context, &locked, &new).await
@@ -154,7 +154,7 @@ pub(crate) async fn replace_with(
     super::publication::check_change(&old.value, new)?;
     let changed = Box::pin(super::row_type::change_table(&old.value, new, context)).await?;
     let new = &*changed;
-    let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();
+    let has_child_tables = context.open.catalog().await?.child_tables(new.oid).next().is_some();
     Box::pin(super::comment::remove_lost(context, &old.value, new)).await?;
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
@@ -162,7 +162,7 @@ pub(crate) async fn replace_with(
     if let std::borrow::Cow::Owned(_) = changed {
         super::row_type::check_sizes(new.oid, context).await?;
     }
-    if has_heirs || new.parent.is_some() || new.routing().is_some() {
+    if has_child_tables || new.parent.is_some() || new.routing().is_some() {
         Box::pin(inherit::replaced(&old.value, new, how, context)).await?;
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use crate::change::{TableChange, owned_sequences};
 use crate::create_table::Draft;
 use crate::definition::resolve_again;
-use crate::{default, foreign_key, lock, sequence, tuning};
+use crate::{default, foreign_key, lock, sequence, storage_options};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::{self, PlanFacts};
 use shardforge_parser::ast::{self, ColumnChange, SequenceOptions, TypeName};
@@ -45,7 +45,7 @@ pub(crate) async fn alter(
             change.new.columns[ordinal].reset_default(&*change.context.open.catalog().await?);
         }
         ColumnChange::Setting(setting) => {
-            tuning::set_column(&mut change.new.columns[ordinal], setting, change.context)?
+            storage_options::set_column(&mut change.new.columns[ordinal], setting, change.context)?
         }
         ColumnChange::NotNull => {
             if column.nullable {
@@ -276,7 +276,7 @@ async fn set_type(
     }
     change.context.open.catalog().await?;
     change.new.columns[ordinal].ty = to.clone();
-    tuning::retype(&mut change.new.columns[ordinal], collation, change.context)?;
+    storage_options::retype(&mut change.new.columns[ordinal], collation, change.context)?;
     // The order and the case of letters decide indexes and constraints.
     let orders = [column, &change.new.columns[ordinal]].map(|descriptor| {
         let collation = descriptor.tuning.collation.filter(|oid| *oid != DEFAULT_COLLATION);

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use crate::check::{CheckDraft, has_constraint};
 use crate::definition_size::DefinitionSize;
-use crate::{default, fill, lock, names};
+use crate::{backfill, default, lock, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::evaluator::Evaluator;
 use shardforge_execute::planned::PlanFacts;
@@ -240,7 +240,7 @@ async fn verify(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let access = TableAccess::new(Rc::clone(table));
-    let mut rows = fill::Rows::new(&access);
+    let mut rows = backfill::Rows::new(&access);
     let column = &table.columns[at].name;
     while let Some(batch) = rows.next(context).await? {
         for found in batch {

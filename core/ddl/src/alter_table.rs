@@ -7,7 +7,7 @@ use crate::create_table::Draft;
 use crate::definition_size::DefinitionSize;
 use crate::inheritance;
 use crate::{alter_column, depend, drop, foreign_key, lock, names, sequence};
-use crate::{parameters, tuning, typed_table};
+use crate::{parameters, storage_options, typed_table};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::TableSetting;
 use shardforge_parser::ast::{
@@ -38,7 +38,7 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
             [AlterTableAction::Setting(TableSetting::Unlogged(is_on))],
         ) => return sequence::set_unlogged(sequence.oid, *is_on, context).await,
         (Some(index @ Relation::Index(..)), _) if alter.kind != ObjectKind::Sequence => {
-            return Box::pin(tuning::alter_index(alter, index.oid(), context)).await;
+            return Box::pin(storage_options::alter_index(alter, index.oid(), context)).await;
         }
         (Some(relation), _)
             if matches!(alter.kind, ObjectKind::Index | ObjectKind::Sequence)
@@ -249,16 +249,20 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error at or near \"schema\"")
                 .at(name.position))
         }
-        AlterTableAction::Options(options) if tuning::is_upgrade_test(options, context) => {
+        AlterTableAction::Options(options)
+            if storage_options::is_upgrade_test(options, context) =>
+        {
             change.new.upgrade_test = true;
             Ok(())
         }
-        AlterTableAction::Options(options) => tuning::set_parameters(&mut change.new, options),
+        AlterTableAction::Options(options) => {
+            storage_options::set_parameters(&mut change.new, options)
+        }
         AlterTableAction::ResetOptions(options) => {
             parameters::reset(&mut change.new.tuning.parameters, options)
         }
         AlterTableAction::Setting(setting) => {
-            tuning::set_table(&mut change.new, setting, context).await
+            storage_options::set_table(&mut change.new, setting, context).await
         }
         AlterTableAction::OfType(name) => {
             typed_table::alter(&mut change.new, name.as_ref(), context).await

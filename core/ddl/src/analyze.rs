@@ -25,16 +25,16 @@ use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::statistics::TableStatistics;
 use shardforge_planner::catalog::statistics::expression_id;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::services::Services;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;
 use shardforge_sql::store::statistics::{load_statistics, save_statistics};
 use shardforge_sql::store::table_access::{TableAccess, corrupted};
+use shardforge_value::columnar::batch::VECTOR_ROWS;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
-use shardforge_value::vector::batch::VECTOR_ROWS;
 
 /// Further expressions of a table get no statistics.
 const EXPRESSIONS_MAX: usize = 32;

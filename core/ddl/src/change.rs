@@ -12,9 +12,9 @@ use crate::create_table::DeclaredKey;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use crate::backfill::{self, Filling};
 use crate::check::used_columns;
 use crate::create_table::{self, Draft, KeyDraft};
-use crate::fill::{self, Filling};
 use crate::foreign_key::{self, ReferenceDraft};
 use crate::inherit::{self, Recursion};
 use crate::{alter, depend, drop, lock, names};
@@ -571,7 +571,7 @@ impl<'a> TableChange<'a> {
                 .collect(),
         };
         if rewrites || filling.reads_rows() {
-            fill::table(context, &self.old.value, table, &filling).await?;
+            backfill::table(context, &self.old.value, table, &filling).await?;
         }
         alter::replace_with(context, &self.old, table, &self.recursion).await
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::depend::{Object, Target};
-use crate::{names, permit};
+use crate::{authorize, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
 use shardforge_pg_catalog::EXTENSIONS;
@@ -12,7 +12,7 @@ use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::renumber::Renumbering;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
 
@@ -82,7 +82,7 @@ pub(crate) fn locate(
             (CONSTRAINT, found.1, 0)
         }
     };
-    permit::authorize_comment(context, catalog, target, object)?;
+    authorize::authorize_comment(context, catalog, target, object)?;
     Ok((class, object, part))
 }
 
@@ -307,9 +307,12 @@ pub(crate) async fn remove(
             continue;
         };
         let parts = catalog.table_or_view(oid).map(|table| parts_of(table)).unwrap_or_default();
-        let protection = catalog.security.protections.get(&(context.facts.database.oid, oid, None));
-        let policies =
-            protection.iter().flat_map(|protection| &protection.policies).map(|policy| policy.oid);
+        let access_control =
+            catalog.security.access_controls.get(&(context.facts.database.oid, oid, None));
+        let policies = access_control
+            .iter()
+            .flat_map(|access_control| &access_control.policies)
+            .map(|policy| policy.oid);
         let checks = checks_of(catalog, oid).iter().map(|check| check.oid);
         for oid in parts.into_iter().chain([oid]).chain(policies).chain(checks) {
             remove_on(context, catalog, oid).await?;

@@ -87,7 +87,7 @@ pub(crate) async fn create_table(
         context.open.catalog().await?;
         draft.table.partitioning = Some(super::partition_bound::key(&draft.table, key, context)?);
     }
-    super::tuning::set_parameters(&mut draft.table, &create.options)?;
+    super::storage_options::set_parameters(&mut draft.table, &create.options)?;
     for constraint in &create.constraints {
         draft.constraint(constraint)?;
     }
@@ -192,7 +192,7 @@ impl<'a> Draft<'a> {
         described.tuning.collation =
             self.context.open.catalog().await?.domain_collation(described.rules.domain);
         column.settings.iter().try_for_each(|setting| {
-            super::tuning::set_column(&mut described, setting, self.context)
+            super::storage_options::set_column(&mut described, setting, self.context)
         })?;
 
         // A SERIAL column is NOT NULL, and takes its default from a sequence of its own.

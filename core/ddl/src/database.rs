@@ -14,7 +14,7 @@ use shardforge_parser::ast::{
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::settings::Settings;
 use shardforge_sql::context::settings::role::authorize_change;

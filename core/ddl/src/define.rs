@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::routine_rules::invalid;
-use crate::{lock, permit, routine};
+use crate::{authorize, lock, routine};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
@@ -141,7 +141,7 @@ impl Parts<'_> {
             ));
         };
         if let Some(routine) = catalog.routine(found) {
-            permit::authorize_schema(self.context, catalog, &routine.schema, privilege::USAGE)?;
+            authorize::authorize_schema(self.context, catalog, &routine.schema, privilege::USAGE)?;
             self.context.authorize(catalog, Operation::Whole(privilege::EXECUTE), found)?;
         }
         let (_, returns) = bind_function(found, &samples, &self.facts)?;

@@ -46,7 +46,7 @@ pub(crate) fn resolve_with(
             fields.position = fields.position.map(|position| position + source.position - 1)
         })
     })?;
-    super::hold::name_all(context, &defined.0);
+    super::object_locks::name_all(context, &defined.0);
     Ok(defined)
 }
 

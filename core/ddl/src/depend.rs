@@ -211,7 +211,9 @@ impl<'a> Search<'a> {
                 found
                     .extend(self.catalog.is_stored_type(oid).then_some((Object::RowOf(oid), true)));
                 // Add the children, the foreign keys that refer to the table or its ancestors, and the owned sequences.
-                found.extend(self.catalog.heirs(oid).map(|child| (Object::Relation(child), false)));
+                found.extend(
+                    self.catalog.child_tables(oid).map(|child| (Object::Relation(child), false)),
+                );
                 let above = self
                     .catalog
                     .table_by_oid(oid)

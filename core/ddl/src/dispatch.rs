@@ -5,11 +5,11 @@ use std::rc::Rc;
 use crate::analyze::analyze;
 use crate::large_object;
 use crate::{
-    alter, alter_composite, alter_domain, alter_table, comment, create_table, database, domain,
-    drop, enumeration, extension, grant, lock_table, materialized, owned, permit, policy, rename,
+    alter, alter_composite, alter_domain, alter_table, authorize, comment, create_table, database,
+    domain, drop, enumeration, extension, grant, lock_table, materialized, owned, policy, rename,
     routine, schema, sequence, table_as, trigger, truncate, view,
 };
-use crate::{define, hold};
+use crate::{define, object_locks};
 use crate::{names, partition, publication, subscription};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
@@ -93,7 +93,7 @@ async fn authorized(
 ) -> Result<String, SqlError> {
     let before = context.open.catalog().await?;
     context.note_definition(&before, may_restrict(statement));
-    permit::authorize(statement, context, &before)?;
+    authorize::authorize(statement, context, &before)?;
     let performed = work.await;
     // An error about rows may be the result of writes that the transaction's locks should have excluded.
     if performed.as_ref().is_err_and(|error| matches!(error.state.0, [b'2', b'2' | b'3', ..])) {
@@ -104,17 +104,17 @@ async fn authorized(
         context.named_objects.borrow_mut().push(context.facts.user.oid); // the owner
     }
     Box::pin(super::foreign_key::fence_referring(context)).await?;
-    hold::named_objects(context, &before).await?;
+    object_locks::named_objects(context, &before).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()
     {
         // After a wait for a lock, a name may belong to an object of another role.
         let newest = context.services.catalog.refresh(&context.services.source).await?;
-        permit::authorize(statement, context, &newest)
+        authorize::authorize(statement, context, &newest)
             .map_err(|_| TxnError::Serialization("the privileges have changed"))?;
     }
     if !matches!(statement, Statement::Lock(_) | Statement::Vacuum(_) | Statement::Analyze(_))
-        && !before.security.protections.is_empty()
+        && !before.security.access_controls.is_empty()
     {
         grant::apply_defaults(context).await?;
         policy::remove_unused(statement, &before, context).await?;
@@ -309,7 +309,7 @@ async fn object(
             super::statistics::run(statistics_statement, context).await?
         }
         ObjectStatement::Cluster(on, index) => {
-            super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?
+            super::storage_options::cluster(on.as_ref(), index.as_ref(), context).await?
         }
         ObjectStatement::DropAbsent(dropped) => super::absent::drop(dropped, context).await?,
         ObjectStatement::AttachIndex(name, copy) => {

@@ -39,7 +39,7 @@ pub(crate) async fn create(
     );
     let mut declared = ColumnDescriptor { rules, ..table.columns[0].clone() };
     for setting in &definition.settings {
-        super::tuning::set_column(&mut declared, setting, context)
+        super::storage_options::set_column(&mut declared, setting, context)
             .map_err(SqlError::without_position)?;
     }
 

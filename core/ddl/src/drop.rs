@@ -22,7 +22,7 @@ use shardforge_planner::catalog::objects::{
     ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
 };
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::security::Protection;
+use shardforge_planner::catalog::security::AccessControl;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::current_row::check_no_cursor;
@@ -148,9 +148,9 @@ pub(crate) async fn remove_temporary(
     comment::remove(context, &catalog, &targets).await?;
     for oid in targets.iter().filter_map(|target| target.object.oid()) {
         let of = (context.facts.database.oid, oid, None);
-        if catalog.security.protections.get(&of).is_some() {
-            super::grant::edit(of, context, |protection| {
-                *protection = Protection { of, ..Protection::default() };
+        if catalog.security.access_controls.get(&of).is_some() {
+            super::grant::edit(of, context, |access_control| {
+                *access_control = AccessControl { of, ..AccessControl::default() };
                 Ok(())
             })
             .await?;

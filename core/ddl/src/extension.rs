@@ -3,7 +3,7 @@
 //! The functions and types of the supported extensions are built in. The row of an extension makes them visible.
 
 use crate::depend::{self, Object};
-use crate::{comment, drop, lock, names, permit};
+use crate::{authorize, comment, drop, lock, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
@@ -271,7 +271,7 @@ fn owned(
         },
         _ => return Err(SqlError::unsupported("DEPENDS ON EXTENSION for this object")), // not parsed
     };
-    permit::authorize_comment(context, catalog, object, oid).map(|()| oid)
+    authorize::authorize_comment(context, catalog, object, oid).map(|()| oid)
 }
 
 /// Returns an object with DEPENDS ON EXTENSION, if it exists. The copy in a partition stays as long as its original.

@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::fill::Rows;
-use crate::{alter, lock, names, permit};
+use crate::backfill::Rows;
+use crate::{alter, authorize, lock, names};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::routing::IndexRef;
@@ -75,7 +75,7 @@ pub(crate) async fn add(
     let key = describe(table, parent, oid, name, columns, clause, &catalog)?;
     check_columns(table, parent, &key)?;
     super::collation::check_reference(parent, &key, &catalog)?;
-    permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
+    authorize::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         raise_versions(key.table, table.oid, context).await?;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{names, permit};
+use crate::{authorize, names};
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -12,9 +12,9 @@ use shardforge_parser::ast::{
 use shardforge_planner::bind::resolve_reference;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::objects::TypeShape;
-use shardforge_planner::catalog::security::{Protection, ProtectionKey, Secured};
+use shardforge_planner::catalog::security::{AccessControl, AccessControlKey, Secured};
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;
@@ -22,14 +22,14 @@ use shardforge_value::functions::{FunctionDef, candidates};
 
 /// Locks the protection of an object and changes it.
 pub(crate) async fn edit(
-    of: ProtectionKey,
+    of: AccessControlKey,
     context: &ExecContext,
-    change: impl FnOnce(&mut Protection) -> Result<(), SqlError>,
+    change: impl FnOnce(&mut AccessControl) -> Result<(), SqlError>,
 ) -> Result<(), SqlError> {
     let txn = &context.open.txn;
-    let empty = Protection { of, ..Protection::default() };
+    let empty = AccessControl { of, ..AccessControl::default() };
     context.open.change_catalog()?;
-    let old = rows::lock::<Protection>(txn, empty.key(), context.facts.wait).await?;
+    let old = rows::lock::<AccessControl>(txn, empty.key(), context.facts.wait).await?;
     let mut new = old.as_ref().map_or(&empty, |old| &old.value).clone();
     change(&mut new)?;
     let mut lost = Vec::from_iter(
@@ -192,8 +192,8 @@ pub(crate) async fn change(
     for object in objects(change, context, &catalog)? {
         let wanted = wanted(change, &object, &catalog)?;
         context.tick(columns + wanted.len() * grantees.len()).await;
-        edit(object.of, context, |protection| {
-            change_lists(change, &grantees, &object, protection, context, &catalog)
+        edit(object.of, context, |access_control| {
+            change_lists(change, &grantees, &object, access_control, context, &catalog)
         })
         .await?;
     }
@@ -217,15 +217,16 @@ pub(crate) fn change_lists(
     change: &PrivilegeChange,
     grantees: &[u32],
     object: &Secured,
-    protection: &mut Protection,
+    access_control: &mut AccessControl,
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    normalize(object, protection);
+    normalize(object, access_control);
 
     // Column 0 stands for the whole object. The statement applies only the privileges that its grantor may grant.
     for (column, rights) in wanted(change, object, catalog)? {
-        let (grantor, permitted) = grantor(object, protection, column, rights, context, catalog)?;
+        let (grantor, permitted) =
+            grantor(object, access_control, column, rights, context, catalog)?;
         if permitted != rights {
             let (state, verb) = if change.is_grant {
                 (sqlstate::PRIVILEGE_NOT_GRANTED, "were granted")
@@ -248,7 +249,7 @@ pub(crate) fn change_lists(
             apply(
                 change,
                 object,
-                protection,
+                access_control,
                 column,
                 AclItem {
                     grantee: object.stored(*grantee),
@@ -261,14 +262,14 @@ pub(crate) fn change_lists(
     }
 
     // Privileges that have lost their grant option are removed, which needs CASCADE.
-    if remove_unfounded(protection) && !change.cascade {
+    if remove_unfounded(access_control) && !change.cascade {
         let message = "dependent privileges exist";
         return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
             .hint("Use CASCADE to revoke them too."));
     }
 
     // Store no list that equals the default, except the one of an existing object as a whole.
-    protection.lists.retain(|column, list| {
+    access_control.lists.retain(|column, list| {
         *column == 0 && object.of.2.is_none() || *list != object.list(None, *column)
     });
     Ok(())
@@ -320,7 +321,7 @@ fn check_clauses(
 /// The role in whose name the current one grants, and which of the privileges it may grant.
 fn grantor(
     object: &Secured,
-    protection: &Protection,
+    access_control: &AccessControl,
     column: i16,
     rights: Rights,
     context: &ExecContext,
@@ -339,7 +340,8 @@ fn grantor(
     }
 
     // Any other role needs at least one privilege on the object.
-    let items = [object.list(Some(protection), 0), object.list(Some(protection), column)].concat();
+    let items =
+        [object.list(Some(access_control), 0), object.list(Some(access_control), column)].concat();
     if !is_large {
         context.authorize(catalog, Operation::Column(object.kind.all(), column), object.of.1)?;
     } else if !items.iter().any(|item| authority.reaches(item.grantee, Reach::Privileges)) {
@@ -366,11 +368,11 @@ fn grantor(
 }
 
 /// Writes the present owner as such in all lists. The role may have been a grantee or a grantor before.
-fn normalize(object: &Secured, protection: &mut Protection) {
-    let columns: Vec<i16> = protection.lists.keys().copied().collect();
+fn normalize(object: &Secured, access_control: &mut AccessControl) {
+    let columns: Vec<i16> = access_control.lists.keys().copied().collect();
     for column in columns {
-        let list = object.list(Some(&*protection), column);
-        protection.lists.insert(column, list);
+        let list = object.list(Some(&*access_control), column);
+        access_control.lists.insert(column, list);
     }
 }
 
@@ -378,16 +380,16 @@ fn normalize(object: &Secured, protection: &mut Protection) {
 fn apply(
     change: &PrivilegeChange,
     object: &Secured,
-    protection: &mut Protection,
+    access_control: &mut AccessControl,
     column: i16,
     item: AclItem,
 ) {
     let mut columns = BTreeSet::from([column]);
     if column == 0 && !change.is_grant {
-        columns.extend(protection.lists.keys().copied());
+        columns.extend(access_control.lists.keys().copied());
     }
     for affected_column in columns {
-        let mut list = object.list(Some(protection), affected_column);
+        let mut list = object.list(Some(access_control), affected_column);
         if change.is_grant {
             list.extend((affected_column == column).then_some(item));
         } else if affected_column == column || column == 0 {
@@ -399,15 +401,15 @@ fn apply(
                 old.rights &= !item.rights | item.options;
             }
         }
-        protection.lists.insert(affected_column, privilege::merged(list));
+        access_control.lists.insert(affected_column, privilege::merged(list));
     }
 }
 
 /// Removes the privileges that no chain of grant options leads to from the owner. Returns whether there were any.
-pub(crate) fn remove_unfounded(protection: &mut Protection) -> bool {
+pub(crate) fn remove_unfounded(access_control: &mut AccessControl) -> bool {
     let mut of_whole = BTreeMap::from([(privilege::OWNER, Rights::MAX)]);
     let mut has_removed = false;
-    for (column, list) in &mut protection.lists {
+    for (column, list) in &mut access_control.lists {
         let mut options = of_whole.clone();
         let of = |options: &BTreeMap<u32, Rights>, role| options.get(&role).copied().unwrap_or(0);
         while let Some(item) = list.iter().find(|item| {
@@ -448,7 +450,7 @@ pub async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError> {
         let stored = |schema| {
             catalog
                 .security
-                .protections
+                .access_controls
                 .get(&(here, object.owner, Some((schema, object.kind))))?
                 .lists
                 .get(&0)
@@ -463,8 +465,8 @@ pub async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError> {
                 [global.unwrap_or(object.kind.default_list()), local.unwrap_or_default()].concat(),
             );
             list.sort_by_key(|item| object.role(item.grantee));
-            edit(object.of, context, |protection| {
-                protection.lists.insert(0, list);
+            edit(object.of, context, |access_control| {
+                access_control.lists.insert(0, list);
                 Ok(())
             })
             .await?;
@@ -487,8 +489,10 @@ fn relation(
         Some(Relation::Table(_) | Relation::View(_)) if kind == SecuredKind::Sequence => {
             Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")))
         }
-        Some(found) => permit::authorize_schema(context, catalog, found.schema(), privilege::USAGE)
-            .map(|()| found.oid()),
+        Some(found) => {
+            authorize::authorize_schema(context, catalog, found.schema(), privilege::USAGE)
+                .map(|()| found.oid())
+        }
     }
 }
 

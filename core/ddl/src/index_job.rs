@@ -15,7 +15,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::{alter, fill, foreign_key, lock, maintenance, names};
+use crate::{alter, backfill, foreign_key, lock, maintenance, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
 use shardforge_base::id::TableId;
@@ -228,7 +228,7 @@ impl IndexJob {
                         self.pause = longer * u32::from(count == 1);
                         Step::Fill(span, count.div_ceil(4))
                     }
-                    Err(error) => return Err(fill::could_not_create(error, &table)),
+                    Err(error) => return Err(backfill::could_not_create(error, &table)),
                 }
             }
             Step::Compare => {

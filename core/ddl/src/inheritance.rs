@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::depend::Object;
-use crate::{lock, names, partition_rules, permit};
+use crate::{authorize, lock, names, partition_rules};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
@@ -42,7 +42,7 @@ pub(crate) async fn link(
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let find = |catalog: &Catalog| {
         let parent = names::table(context, catalog, name).map_err(SqlError::without_position)?;
-        permit::authorize_schema(context, catalog, &parent.schema, privilege::USAGE)?;
+        authorize::authorize_schema(context, catalog, &parent.schema, privilege::USAGE)?;
         context.authorize(catalog, Operation::Own, parent.oid).map(|()| Some(parent))
     };
     let parent = lock::bind(context, find).await?.ok_or_else(|| names::undefined(name))?.value;
@@ -56,7 +56,7 @@ pub(crate) async fn link(
         (parent.materialized.is_some(), "materialized view"),
         (is_temporary(&parent.schema) && parent.schema != table.schema, "temporary relation"),
     ];
-    let (below, depth) = reach(table.oid, |oid| catalog.heirs(oid).collect());
+    let (below, depth) = reach(table.oid, |oid| catalog.child_tables(oid).collect());
     let (_, height) = reach(parent.oid, |oid| {
         catalog
             .table_by_oid(oid)
@@ -171,7 +171,7 @@ fn inheriting<'a>(
     has: impl Fn(&TableDescriptor) -> bool,
     catalog: &'a Catalog,
 ) -> Option<&'a Rc<TableDescriptor>> {
-    let (below, _) = reach(table.oid, |oid| catalog.heirs(oid).collect());
+    let (below, _) = reach(table.oid, |oid| catalog.child_tables(oid).collect());
     let mut tables = below.iter().filter_map(|oid| catalog.table_by_oid(*oid));
     tables.find(|descendant| {
         catalog.parents(descendant).any(|parent| !below.contains(&parent.oid) && has(parent))

@@ -15,7 +15,7 @@ use shardforge_pg_catalog::replication::slots;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::{BuildPhase, JobAttempts};
 use shardforge_planner::catalog::snapshot::Relation;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::services::Services;
 use shardforge_sql::store::rows;
 

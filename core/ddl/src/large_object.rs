@@ -7,13 +7,13 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_parser::ast::{Name, PrivilegeChange};
 use shardforge_planner::catalog::authorize::Reach;
-use shardforge_planner::catalog::security::{Protection, Secured};
+use shardforge_planner::catalog::security::{AccessControl, Secured};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::large_object::{LockedLargeObject, find};
 use shardforge_sql::store::large_object::{LargeObject, LargeObjectId, LargeObjectScan, OBJECTS};
 
 /// Describes an object as the catalog describes others.
-fn secured(id: LargeObjectId, object: &LargeObject) -> (Secured, Protection) {
+fn secured(id: LargeObjectId, object: &LargeObject) -> (Secured, AccessControl) {
     let of = (id.database, id.oid, None);
     let name = format!("large object {}", id.oid);
     let lists = object.list.iter().map(|list| (0, list.clone())).collect();
@@ -21,7 +21,7 @@ fn secured(id: LargeObjectId, object: &LargeObject) -> (Secured, Protection) {
     let owner = object.owner;
     (
         Secured { of, kind, word: "large object", name, owner },
-        Protection { of, lists, ..Protection::default() },
+        AccessControl { of, lists, ..AccessControl::default() },
     )
 }
 
@@ -31,9 +31,9 @@ async fn store(
     command: &'static str,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (object, protection) = secured(locked.id, &locked.object);
+    let (object, access_control) = secured(locked.id, &locked.object);
     let catalog = context.open.catalog().await?;
-    let list = object.list(Some(&protection), 0);
+    let list = object.list(Some(&access_control), 0);
     let name = |role| {
         catalog.security.roles.get(&object.role(role)).map_or("public", |principal| &principal.name)
     };
@@ -75,9 +75,9 @@ pub(crate) async fn grant(
     for id in oids.iter().map(|oid| context.large_object(*oid)) {
         context.tick(10 + grantees.len()).await;
         let changed = |old: &LargeObject| {
-            let (object, mut protection) = secured(id, old);
-            grant::change_lists(change, &grantees, &object, &mut protection, context, &catalog)
-                .map(|()| protection.lists.remove(&0))
+            let (object, mut access_control) = secured(id, old);
+            grant::change_lists(change, &grantees, &object, &mut access_control, context, &catalog)
+                .map(|()| access_control.lists.remove(&0))
         };
         // A role that can change nothing gets no lock.
         let old = find(id, CommandNumber::NEWEST, context).await?;
@@ -131,19 +131,19 @@ pub(crate) async fn sweep(
         Sweep::DropDatabase => None,
         Sweep::DropOwned(roles) if roles.contains(&old.owner) => None,
         Sweep::DropOwned(roles) if has_grantee(old, roles) => {
-            let (object, mut protection) = secured(id, old);
+            let (object, mut access_control) = secured(id, old);
             let may_revoke = |grantor| {
                 [old.owner, object.role(grantor)]
                     .into_iter()
                     .any(|role| context.authority(&catalog).reaches(role, Reach::Privileges))
             };
-            protection
+            access_control
                 .lists
                 .entry(0)
                 .or_default()
                 .retain(|item| !roles.contains(&item.grantee) || !may_revoke(item.grantor));
-            grant::remove_unfounded(&mut protection);
-            Some(LargeObject { list: protection.lists.remove(&0), ..*old })
+            grant::remove_unfounded(&mut access_control);
+            Some(LargeObject { list: access_control.lists.remove(&0), ..*old })
         }
         Sweep::Reassign(from, owner) if from.contains(&old.owner) => {
             Some(LargeObject { owner, ..old.clone() })

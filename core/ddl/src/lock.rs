@@ -14,7 +14,7 @@
 
 use std::rc::Rc;
 
-use crate::{names, permit};
+use crate::{authorize, names};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -30,7 +30,7 @@ use shardforge_planner::catalog::descriptor::{
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeDescriptor, ViewDescriptor};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows::{self, Locked};
 use shardforge_sql::store::table_access::TableAccess;
@@ -41,7 +41,7 @@ pub(crate) const BINDS_MAX: usize = 64;
 pub(crate) const LOOKUP_ROWS: usize = 250;
 
 /// An object that a schema change can lock.
-pub(crate) trait Lockable: Described {
+pub(crate) trait Lockable: Descriptor {
     /// Returns the table to lock against its users, if the object is one.
     fn table(&self) -> Option<&TableDescriptor> {
         None
@@ -184,7 +184,7 @@ pub async fn used_table(
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let find = |catalog: &Catalog| {
         let table = names::table(context, catalog, name)?;
-        permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+        authorize::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
         context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
         context.check_session(catalog, table.oid).map(|_| Some(table))
     };

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::fill::Rows;
+use crate::backfill::Rows;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::error::{SqlError, sqlstate};

@@ -61,7 +61,7 @@ pub(crate) async fn create(
         column.reset_default(&catalog);
         draft.size.add_column(column)?;
     }
-    super::tuning::set_parameters(&mut draft.table, &create.options)?;
+    super::storage_options::set_parameters(&mut draft.table, &create.options)?;
     draft.table.materialized = Some(MaterializedView {
         view: ViewDescriptor { oid: draft.table.oid, settings: Default::default(), ..view },
         is_populated: with_data,

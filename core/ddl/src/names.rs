@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::{lock, permit};
+use crate::{authorize, lock};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -48,7 +48,7 @@ pub(crate) fn schema_for_new(
         let found =
             path.find(|schema| !is_temporary(schema) && catalog.has_schema(database, schema));
         found
-            .map(|schema| permit::authorize_schema(context, catalog, schema, privilege::CREATE))
+            .map(|schema| authorize::authorize_schema(context, catalog, schema, privilege::CREATE))
             .transpose()?;
         return found.cloned().ok_or_else(|| {
             let message = "no schema has been selected to create in";
@@ -63,7 +63,7 @@ pub(crate) fn schema_for_new(
     if !catalog.has_schema(context.facts.database.oid, &schema.text) {
         return Err(no_schema(&schema.text).at(schema.position));
     }
-    permit::authorize_schema(context, catalog, &schema.text, privilege::CREATE)?;
+    authorize::authorize_schema(context, catalog, &schema.text, privilege::CREATE)?;
     Ok(schema.text.clone())
 }
 
@@ -84,7 +84,7 @@ pub(crate) async fn hold_schema(context: &ExecContext, schema: &str) -> Result<(
     open.renew_catalog(&context.services).await?;
     match open.catalog().await?.has_schema(database, schema) {
         true => {
-            permit::authorize_schema(context, &*open.catalog().await?, schema, privilege::CREATE)
+            authorize::authorize_schema(context, &*open.catalog().await?, schema, privilege::CREATE)
         }
         false => Err(no_schema(schema)),
     }

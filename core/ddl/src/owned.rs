@@ -13,7 +13,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectChange};
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
-use shardforge_planner::catalog::security::{Protection, Secured};
+use shardforge_planner::catalog::security::{AccessControl, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
@@ -106,10 +106,10 @@ pub(crate) async fn reassign(
     Ok(())
 }
 
-fn mentions(protection: &Protection, role: u32) -> bool {
-    protection.of.1 == role
-        || protection.lists.values().flatten().any(|item| item.grantee == role)
-        || protection.policies.iter().any(|policy| policy.roles.contains(&role))
+fn mentions(access_control: &AccessControl, role: u32) -> bool {
+    access_control.of.1 == role
+        || access_control.lists.values().flatten().any(|item| item.grantee == role)
+        || access_control.policies.iter().any(|policy| policy.roles.contains(&role))
 }
 
 pub(crate) async fn remove(
@@ -126,29 +126,31 @@ pub(crate) async fn remove(
     Box::pin(super::publication::reassign(&roles, None, context)).await?;
 
     // Remove the roles from the privileges and policies of this database's objects, and of all databases.
-    for protection in catalog.security.protections.values().filter(|protection| {
-        [here, protection.of.1].contains(&protection.of.0)
-            && roles.iter().any(|role| mentions(protection, *role))
+    for access_control in catalog.security.access_controls.values().filter(|access_control| {
+        [here, access_control.of.1].contains(&access_control.of.0)
+            && roles.iter().any(|role| mentions(access_control, *role))
     }) {
         // Without this, a role could remove a restrictive policy that applies to it.
         let authority = context.authority(&catalog);
-        let is_owner = authority.authorize(Operation::Own, protection.of.1).is_ok();
+        let is_owner = authority.authorize(Operation::Own, access_control.of.1).is_ok();
         // As with REVOKE, a privilege on an object of another role needs its grantor.
         let may_revoke = |grantor: u32| {
-            is_owner || protection.of.2.is_some() || authority.reaches(grantor, Reach::Privileges)
+            is_owner
+                || access_control.of.2.is_some()
+                || authority.reaches(grantor, Reach::Privileges)
         };
-        grant::edit(protection.of, context, |protection| {
-            protection.lists.retain(|_, list| {
+        grant::edit(access_control.of, context, |access_control| {
+            access_control.lists.retain(|_, list| {
                 list.retain(|item| !roles.contains(&item.grantee) || !may_revoke(item.grantor));
-                !roles.contains(&protection.of.1)
+                !roles.contains(&access_control.of.1)
             });
-            protection.policies.retain_mut(|policy| {
+            access_control.policies.retain_mut(|policy| {
                 policy.roles.retain(|role| !is_owner || !roles.contains(role));
                 !policy.roles.is_empty()
             });
-            grant::remove_unfounded(protection);
-            protection.lists.retain(|column, list| {
-                !list.is_empty() || *column == 0 && protection.of.2.is_none()
+            grant::remove_unfounded(access_control);
+            access_control.lists.retain(|column, list| {
+                !list.is_empty() || *column == 0 && access_control.of.2.is_none()
             });
             Ok(())
         })
@@ -191,10 +193,10 @@ pub(crate) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
         .map(|object| format!("owner of {}", described(catalog, &object)));
     let granted = catalog
         .security
-        .protections
+        .access_controls
         .values()
-        .filter(|protection| mentions(protection, role.oid))
-        .filter_map(|protection| match protection.of {
+        .filter(|access_control| mentions(access_control, role.oid))
+        .filter_map(|access_control| match access_control.of {
             (_, _, Some(_)) => Some("default privileges".to_owned()),
             (database, oid, None) => catalog
                 .secured(database, oid)

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use crate::backfill::Rows;
 use crate::change::TableChange;
 use crate::check::CheckDraft;
-use crate::fill::Rows;
 use crate::{alter, foreign_key, inherit, lock, names, partition_bound, partition_rules};
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;

@@ -173,7 +173,9 @@ pub(crate) fn check_attachable(
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table"));
     } else if catalog.ancestors(parent).any(|ancestor| ancestor.oid == table.oid) {
         return Err(circular(table, parent));
-    } else if !table.inheritance.parents.is_empty() || catalog.heirs(table.oid).next().is_some() {
+    } else if !table.inheritance.parents.is_empty()
+        || catalog.child_tables(table.oid).next().is_some()
+    {
         let role = if table.inheritance.parents.is_empty() { "parent" } else { "child" };
         return fails(
             sqlstate::WRONG_OBJECT_TYPE,

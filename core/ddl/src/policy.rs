@@ -10,7 +10,7 @@ use shardforge_parser::ast::{
 };
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
-use shardforge_planner::catalog::security::{PolicyCondition, Protection, RowPolicy};
+use shardforge_planner::catalog::security::{AccessControl, PolicyCondition, RowPolicy};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 
@@ -87,9 +87,9 @@ pub(crate) async fn change(
             }
             _ => None,
         };
-        grant::edit((table.database, table.oid, None), context, |protection| {
+        grant::edit((table.database, table.oid, None), context, |access_control| {
             let mut take = |name: &Name| {
-                protection
+                access_control
                     .policies
                     .extract_if(.., |policy| policy.name == name.text)
                     .next()
@@ -98,8 +98,8 @@ pub(crate) async fn change(
             let mut old = None;
             // ALTER POLICY takes the old policy out of the list, and `add` combines it with the given clauses.
             match change {
-                PolicyChange::Enable(is_on) => protection.row_security = *is_on,
-                PolicyChange::Force(is_on) => protection.is_forced = *is_on,
+                PolicyChange::Enable(is_on) => access_control.row_security = *is_on,
+                PolicyChange::Force(is_on) => access_control.is_forced = *is_on,
                 PolicyChange::Drop(name, if_exists) => take(name)
                     .map(drop)
                     .or_else(|error| names::skip_or_fail(context, error, *if_exists))?,
@@ -107,7 +107,7 @@ pub(crate) async fn change(
                     old = policy.new.is_none().then(|| take(name)).transpose()?
                 }
             }
-            given.map_or(Ok(()), |given| add(&mut protection.policies, given, old, &table.name))
+            given.map_or(Ok(()), |given| add(&mut access_control.policies, given, old, &table.name))
         })
         .await?;
     }
@@ -122,9 +122,10 @@ pub(crate) fn find(
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
     let table = names::table(context, catalog, table)?;
-    let protection = catalog.present().security.protections.get(&(table.database, table.oid, None));
+    let access_control =
+        catalog.present().security.access_controls.get(&(table.database, table.oid, None));
     let found =
-        protection.and_then(|all| all.policies.iter().find(|policy| policy.name == name.text));
+        access_control.and_then(|all| all.policies.iter().find(|policy| policy.name == name.text));
     found.map(|policy| policy.oid).ok_or_else(|| missing(name, &table))
 }
 
@@ -189,7 +190,7 @@ pub(crate) async fn remove_unused(
         _ => return Ok(()),
     };
     let now = context.open.catalog().await?;
-    for old in now.security.protections.values() {
+    for old in now.security.access_controls.values() {
         let (database, oid, defaults) = old.of;
         // An object or a column is lost if it existed before the statement, and does not now.
         let exists =
@@ -209,8 +210,9 @@ pub(crate) async fn remove_unused(
             .iter()
             .any(|oid| *oid != 0 && now.secured(database, *oid).is_none())
         {
-            grant::edit(old.of, context, |protection| {
-                *protection = Protection { of: protection.of, ..Protection::default() };
+            grant::edit(old.of, context, |access_control| {
+                *access_control =
+                    AccessControl { of: access_control.of, ..AccessControl::default() };
                 Ok(())
             })
             .await?;
@@ -227,9 +229,9 @@ pub(crate) async fn remove_unused(
                 let message = format!("drop cascades to policy {} on {table}", policy.name);
                 super::alter_table::notice(context, message);
             }
-            grant::edit(old.of, context, |protection| {
-                protection.policies.retain(|policy| !is_broken(policy));
-                protection.lists.retain(|column, _| !is_dropped(column));
+            grant::edit(old.of, context, |access_control| {
+                access_control.policies.retain(|policy| !is_broken(policy));
+                access_control.lists.retain(|column, _| !is_dropped(column));
                 Ok(())
             })
             .await?;

@@ -1,6 +1,6 @@
 //! CREATE TYPE … AS RANGE: the range type, its multirange type and their constructors.
 
-use crate::{enumeration, names, permit, routine};
+use crate::{authorize, enumeration, names, routine};
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -198,7 +198,7 @@ fn difference(
         return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{shown} does not exist")));
     };
     if let Some(routine) = facts.catalog.routine(oid) {
-        permit::authorize_schema(context, &facts.catalog, &routine.schema, privilege::USAGE)?;
+        authorize::authorize_schema(context, &facts.catalog, &routine.schema, privilege::USAGE)?;
         context.authorize(&facts.catalog, Operation::Whole(privilege::EXECUTE), oid)?;
         context.named_objects.borrow_mut().push(oid);
     }

@@ -1,6 +1,6 @@
 //! REINDEX: gives indexes new entries. A primary key has none, because the rows are stored under it.
 
-use crate::{alter, fill, index, index_job, lock, names};
+use crate::{alter, backfill, index, index_job, lock, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{ObjectKind, ObjectName};
@@ -99,7 +99,7 @@ async fn rebuild(
     };
     let old = &locked.value;
     let catalog = context.open.catalog().await?;
-    let mut filling = fill::Filling::default();
+    let mut filling = backfill::Filling::default();
     let mut new = TableDescriptor { version: old.version + 1, ..(**old).clone() };
     let mut taken = Vec::new();
     for (at, old_index) in old.indexes.iter().enumerate() {
@@ -151,7 +151,7 @@ async fn rebuild(
     if filling.reads_rows() {
         shardforge_execute::foreign_key::settle_table(old.oid, context).await?;
         lock::fence(context, &locked).await?;
-        fill::table(context, old, &new, &filling).await?;
+        backfill::table(context, old, &new, &filling).await?;
     }
     if verbose {
         report(old, &new, context);

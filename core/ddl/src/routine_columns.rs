@@ -4,7 +4,7 @@
 
 use crate::depend::{Object, describe};
 use crate::lock::BINDS_MAX;
-use crate::{hold, routine_rules};
+use crate::{object_locks, routine_rules};
 use shardforge_base::error::SqlError;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_kv::txn::error::TxnError;
@@ -25,7 +25,7 @@ pub(crate) async fn resolve(
         routine_rules::check_body(routine, offset, context).await?;
         for oid in catalog.row_sources(routine) {
             routine.resolved.iter_mut().for_each(|resolved| resolved.record_columns(oid, &catalog));
-            hold::relation(context, oid).await?;
+            object_locks::relation(context, oid).await?;
         }
         if context.open.catalog().await?.version() == catalog.version() {
             return Ok(());

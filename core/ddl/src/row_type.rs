@@ -53,7 +53,7 @@ pub(crate) async fn hold(oid: u32, context: &ExecContext) -> Result<(), SqlError
     // Like a foreign key, the new column can prevent changes of the table.
     context.authorize(&before, Operation::Whole(privilege::REFERENCES), oid)?;
     check_nesting(&DataType::Row(table.row_type()))?;
-    super::hold::relation(context, oid).await?;
+    super::object_locks::relation(context, oid).await?;
     context.named_objects.borrow_mut().push(oid);
     if context.open.catalog().await?.row_type(oid) != before.row_type(oid) {
         let message = format!("table \"{}\" was concurrently changed", table.name);
@@ -116,9 +116,9 @@ fn has_literals(catalog: &Catalog, database: u32, oid: u32) -> bool {
             any((**table).clone().stored_mut())
                 || catalog
                     .security
-                    .protections
+                    .access_controls
                     .get(&(database, table.oid, None))
-                    .is_some_and(|protection| any(protection.clone().stored_mut()))
+                    .is_some_and(|access_control| any(access_control.clone().stored_mut()))
         })
 }
 

@@ -9,7 +9,7 @@ use shardforge_parser::ast::{CreateSchema, Name, ObjectChange, ObjectStatement, 
 use shardforge_planner::catalog::objects::{SchemaDescriptor, TypeDescriptor};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
-use shardforge_planner::catalog::system_table::{Described, SystemTable, schema_key};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable, schema_key};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::{hold, lock, names};
+use crate::{lock, names, object_locks};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned;
 use shardforge_parser::ast::{AlterSequence, CreateSequence, ObjectName, SequenceOptions};
@@ -204,7 +204,7 @@ async fn owner_column(
     };
     let name = ObjectName { parts: table.to_vec() };
     let oid = names::table(context, &*context.open.catalog().await?, &name)?.oid;
-    hold::relation(context, oid).await?;
+    object_locks::relation(context, oid).await?;
     let catalog = context.open.catalog().await?;
     let table = catalog.table_by_oid(oid).ok_or_else(|| names::undefined(&name))?;
     if table.schema != schema {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::change::TableChange;
-use crate::{lock, names, permit};
+use crate::{authorize, lock, names};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
@@ -36,7 +36,7 @@ pub(crate) async fn run(
             };
             match (&found, &statement.action) {
                 (Some(table), StatisticsAction::Create(..)) => {
-                    permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+                    authorize::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
                     context.authorize(catalog, Operation::Own, table.oid)?;
                 }
                 (Some(_), _) => owned(name, catalog, context).map(drop)?,
@@ -86,7 +86,7 @@ pub(crate) fn owned(
             format!("statistics object \"{name}\" does not exist"),
         ));
     };
-    permit::authorize_schema(
+    authorize::authorize_schema(
         context,
         catalog,
         &statistics.schema_in(table, catalog),
@@ -182,10 +182,14 @@ async fn apply(
                 schema,
                 owner: None,
             });
-            super::tuning::notice_no_effect("CREATE STATISTICS has no effect on plans", context);
+            super::storage_options::notice_no_effect(
+                "CREATE STATISTICS has no effect on plans",
+                context,
+            );
         }
         (StatisticsAction::Target(target), Some(at)) => {
-            table.tuning.statistics[at].target = super::tuning::statistics_target(*target, context)?
+            table.tuning.statistics[at].target =
+                super::storage_options::statistics_target(*target, context)?
         }
         (StatisticsAction::Change(ObjectChange::Rename(to)), Some(at)) => {
             // Check that the new name is free.
@@ -199,7 +203,7 @@ async fn apply(
             table.tuning.statistics[at].name.clone_from(&to.text);
         }
         (StatisticsAction::Change(ObjectChange::Owner(to)), Some(at)) => {
-            permit::authorize_owner(context, &catalog, to)?;
+            authorize::authorize_owner(context, &catalog, to)?;
             // No owner is stored if it is the owner of the table.
             table.tuning.statistics[at].owner =
                 Some(names::role(context, &catalog, to)?.oid).filter(|owner| *owner != table.owner);

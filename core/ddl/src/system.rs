@@ -5,7 +5,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::Setting;
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::server::key_overrides;
 use shardforge_sql::context::settings::Settings;

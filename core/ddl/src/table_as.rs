@@ -16,7 +16,7 @@ use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::TableLineage;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_planner::plan::Field;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
@@ -149,7 +149,7 @@ async fn table(
     }
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
     draft.table.tuning.is_unlogged = create.is_unlogged;
-    super::tuning::set_parameters(&mut draft.table, &create.options)?;
+    super::storage_options::set_parameters(&mut draft.table, &create.options)?;
 
     // Create a column for each field of the query. Listed names replace those of the first fields.
     for (at, field) in fields.iter().enumerate() {

@@ -47,12 +47,12 @@ pub async fn record(
         let table = names::find_table(context, catalog, name).ok().flatten().filter(|table| {
             context.authority(catalog).reaches(table.owner, Reach::Privileges)
                 && table.partitioning.is_none()
-                && catalog.heirs(table.oid).next().is_none()
+                && catalog.child_tables(table.oid).next().is_none()
                 && !is_temporary(&table.schema)
                 && object(table).is_some()
         });
         let Some(table) = table else { return Ok(None) };
-        super::permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)
+        super::authorize::authorize_schema(context, catalog, &table.schema, privilege::USAGE)
             .map(|()| Some(table))
     };
     let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(None) };

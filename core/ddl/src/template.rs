@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::fill::Rows;
+use crate::backfill::Rows;
 use crate::lock::LOOKUP_ROWS;
 use crate::{database, names};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -16,7 +16,7 @@ use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescripto
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::renumber::{Renumbering, contains_oids};
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::store::large_object::{

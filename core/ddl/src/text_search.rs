@@ -2,7 +2,7 @@
 
 use crate::depend::{self, Object};
 use crate::linguistic::value;
-use crate::{lock, permit, routine};
+use crate::{authorize, lock, routine};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
@@ -35,7 +35,7 @@ fn named(ty: u32, name: &ObjectName, context: &ExecContext) -> Result<u32, SqlEr
     let catalog = context.catalog()?;
     let oid = scope(context, &catalog).search_object(ty, name)?;
     if let Some(routine) = catalog.routine(oid) {
-        permit::authorize_schema(context, &catalog, &routine.schema, privilege::USAGE)?;
+        authorize::authorize_schema(context, &catalog, &routine.schema, privilege::USAGE)?;
     }
     Ok(oid)
 }

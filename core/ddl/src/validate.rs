@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use crate::{alter, fill, foreign_key, lock, names};
+use crate::{alter, backfill, foreign_key, lock, names};
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::IsolationLevel;
 use shardforge_parser::ast::{Name, ObjectName};
@@ -29,7 +29,7 @@ pub(crate) async fn online(
     let find = |catalog: &Catalog| {
         Ok(names::find_table(context, catalog, table)?.filter(|table| {
             table.routing().is_none()
-                && catalog.heirs(table.oid).next().is_none()
+                && catalog.child_tables(table.oid).next().is_none()
                 && check(table).or(key(table)).is_some()
         }))
     };
@@ -52,8 +52,13 @@ pub(crate) async fn online(
     let snapshot = ExecContext::new(Rc::clone(services), open, Rc::from([]), context.facts.clone());
     let mut new = TableDescriptor { version: old.version + 1, ..(**old).clone() };
     if let Some(at) = check(old) {
-        fill::table(&snapshot, old, old, &fill::Filling { checks: vec![at], ..Default::default() })
-            .await?;
+        backfill::table(
+            &snapshot,
+            old,
+            old,
+            &backfill::Filling { checks: vec![at], ..Default::default() },
+        )
+        .await?;
         new.checks[at].valid = true;
     } else if let Some(at) = key(old) {
         foreign_key::validate(&snapshot, old, &old.foreign_keys[at]).await?;

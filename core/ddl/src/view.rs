@@ -118,11 +118,11 @@ pub(crate) async fn query(
             query.uses.iter().filter(|used| used.column.is_some()).map(|used| used.oid);
         let read = query.tables.iter().map(|table| table.oid).chain(of_columns);
         for oid in read.filter(|oid| held.insert(*oid)) {
-            super::hold::relation(context, oid).await?;
+            super::object_locks::relation(context, oid).await?;
             is_current &= context.open.catalog().await?.version() == facts.catalog.version();
         }
         if is_current {
-            super::hold::name_all(context, &query.query);
+            super::object_locks::name_all(context, &query.query);
             return Ok(query);
         }
     }

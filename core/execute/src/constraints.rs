@@ -17,7 +17,7 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::expr::is_identical;
 use shardforge_value::functions::FunctionId;
-use shardforge_value::terms::Term;
+use shardforge_value::inverted::Term;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 

@@ -12,9 +12,9 @@ use shardforge_base::work;
 use shardforge_kv::txn::types::CountedReads;
 use shardforge_planner::plan::ActualRows;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::columnar::batch::ColumnBatch;
+use shardforge_value::columnar::fragment::Stage;
 use shardforge_value::datum::Row;
-use shardforge_value::vector::batch::ColumnBatch;
-use shardforge_value::vector::fragment::Stage;
 
 /// Counts the runs and rows of an operator.
 pub(crate) fn counted(mut input: BoxOperator, actual: ActualRows) -> BoxOperator {

@@ -21,7 +21,7 @@ use shardforge_kv::txn::types::{Locking, ScanRequest};
 use shardforge_planner::plan::ActualScan;
 use shardforge_planner::plan::KeySearch;
 use shardforge_sql::store::table_access::TableAccess;
-use shardforge_value::terms::TermQuery;
+use shardforge_value::inverted::TermQuery;
 
 /// The keys that each range gives in the first round.
 const FIRST_KEYS: usize = 32;

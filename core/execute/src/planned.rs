@@ -156,12 +156,12 @@ impl PlanFacts {
             known.map(|known| if has_policies { without_values(known) } else { known })
         };
         let hides_rows = &|table: &TableDescriptor| {
-            let protections = &self.catalog.present().security.protections;
+            let access_controls = &self.catalog.present().security.access_controls;
             needs.barriers.contains(&table.oid)
                 || has_policies
-                    && protections
+                    && access_controls
                         .get(&(table.database, table.oid, None))
-                        .is_some_and(|protection| protection.row_security)
+                        .is_some_and(|access_control| access_control.row_security)
         };
         optimize::optimize(
             bound,

@@ -6,9 +6,9 @@ use crate::operator::{BoxOperator, Operator};
 use crate::paced::paced;
 use crate::run::{BATCH_BYTES_MAX, Pending, PlanState, row_bytes};
 use shardforge_base::budget;
+use shardforge_value::columnar::fragment::Stage;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::fragment::Stage;
 
 /// Keeps the rows for which a condition is TRUE.
 pub(crate) fn selection(mut input: BoxOperator, predicate: Expr) -> BoxOperator {

@@ -68,10 +68,15 @@ impl DatabaseObjects<'_> {
         all.extend(
             catalog.statistics_objects(database).map(|table_statistics| table_statistics.1.oid),
         );
-        let protections =
-            catalog.security.protections.values().filter(|protection| protection.of.0 == database);
+        let access_controls = catalog
+            .security
+            .access_controls
+            .values()
+            .filter(|access_control| access_control.of.0 == database);
         all.extend(
-            protections.flat_map(|protection| &protection.policies).map(|policy| policy.oid),
+            access_controls
+                .flat_map(|access_control| &access_control.policies)
+                .map(|policy| policy.oid),
         );
         for descriptor in catalog.types(database).map(|user_type| &user_type.descriptor) {
             all.extend([descriptor.definition.oid, descriptor.definition.array_oid]);

@@ -81,11 +81,14 @@ pub(crate) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     }
     catalog.relations(database).for_each(|relation| edges.of_relation(relation));
     catalog.queries(database).for_each(|view| edges.of_rule(view));
-    for protection in
-        catalog.security.protections.values().filter(|protection| protection.of.0 == database)
+    for access_control in catalog
+        .security
+        .access_controls
+        .values()
+        .filter(|access_control| access_control.of.0 == database)
     {
-        for policy in &protection.policies {
-            edges.add((POLICY, policy.oid, 0), (RELATION, protection.of.1, 0), "a");
+        for policy in &access_control.policies {
+            edges.add((POLICY, policy.oid, 0), (RELATION, access_control.of.1, 0), "a");
             policy.views().for_each(|view| edges.of_query((POLICY, policy.oid, 0), view));
         }
     }

@@ -146,8 +146,8 @@ fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> 
 
 /// Returns the name of a constraint, a trigger or a policy of a table.
 fn part<'a>(catalog: &'a Catalog, table: &'a TableDescriptor, oid: u32) -> Option<&'a String> {
-    let protection = catalog.security.protections.get(&(table.database, table.oid, None));
-    let policies = protection.into_iter().flat_map(|protection| &protection.policies);
+    let access_control = catalog.security.access_controls.get(&(table.database, table.oid, None));
+    let policies = access_control.into_iter().flat_map(|access_control| &access_control.policies);
     policies
         .map(|policy| (policy.oid, &policy.name))
         .chain(table.triggers.iter().map(|trigger| (trigger.oid, &trigger.name)))

@@ -546,7 +546,7 @@ fn table_class(source: &Source<'_>, line: RowBuilder, table: &TableDescriptor) -
     .bool("relispartition", table.parent.is_some())
     .bool(
         "relhassubclass",
-        !table.partitions().is_empty() || source.catalog.heirs(table.oid).next().is_some(),
+        !table.partitions().is_empty() || source.catalog.child_tables(table.oid).next().is_some(),
     )
     .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
     .bool("relispopulated", table.materialized.as_ref().is_none_or(|view| view.is_populated))

@@ -158,13 +158,13 @@ fn memberships(source: &Source<'_>, is_shown: &dyn Fn(&Principal) -> bool) -> Ve
 
 /// `pg_default_acl`
 pub(crate) fn default_privileges(source: &Source<'_>) -> Vec<Row> {
-    let protections = source.catalog.security.protections.values();
-    protections
-        .filter(|protection| protection.of.0 == source.database)
+    let access_controls = source.catalog.security.access_controls.values();
+    access_controls
+        .filter(|access_control| access_control.of.0 == source.database)
         .zip(1 << 31..)
-        .filter_map(|(protection, oid)| {
-            let (schema, kind) = protection.of.2?;
-            let role = protection.of.1;
+        .filter_map(|(access_control, oid)| {
+            let (schema, kind) = access_control.of.2?;
+            let role = access_control.of.1;
             let row = source
                 .line()
                 .oid("oid", oid)
@@ -173,7 +173,7 @@ pub(crate) fn default_privileges(source: &Source<'_>) -> Vec<Row> {
                 .text("defaclobjtype", ["r", "S", "f", "T", "n", "d"][kind as usize])
                 .set(
                     "defaclacl",
-                    privileges::shown(&source.catalog, role, protection.lists.get(&0)?),
+                    privileges::shown(&source.catalog, role, access_control.lists.get(&0)?),
                 );
             Some(row.done())
         })
@@ -182,12 +182,12 @@ pub(crate) fn default_privileges(source: &Source<'_>) -> Vec<Row> {
 
 /// `pg_policy` and `pg_policies`
 pub(crate) fn policies(source: &Source<'_>) -> Vec<Row> {
-    let protections = source.catalog.security.protections.values();
-    protections
-        .filter(|protection| protection.of.0 == source.database)
-        .flat_map(|protection| {
-            protection.policies.iter().filter_map(|policy| {
-                Some(policy_row(source, source.catalog.table_by_oid(protection.of.1)?, policy))
+    let access_controls = source.catalog.security.access_controls.values();
+    access_controls
+        .filter(|access_control| access_control.of.0 == source.database)
+        .flat_map(|access_control| {
+            access_control.policies.iter().filter_map(|policy| {
+                Some(policy_row(source, source.catalog.table_by_oid(access_control.of.1)?, policy))
             })
         })
         .collect()
@@ -343,7 +343,7 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
         else {
             continue;
         };
-        let stored = catalog.security.protections.get(&(
+        let stored = catalog.security.access_controls.get(&(
             if is_database { oid } else { source.database },
             oid,
             None,
@@ -351,7 +351,7 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
         let column = column.and_then(|at| row[at].as_i64()).unwrap_or(0) as i16;
         // The list of privileges is filled only if one is stored. The schema `public` always has one.
         if let Some(at) = list
-            && (stored.is_some_and(|protection| protection.lists.contains_key(&column))
+            && (stored.is_some_and(|access_control| access_control.lists.contains_key(&column))
                 || source.view.name == "pg_namespace" && oid == source.namespace(PUBLIC))
             && let Some(object) = catalog
                 .secured(source.database, oid)
@@ -359,11 +359,11 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
         {
             row[at] = privileges::shown(catalog, object.owner, &catalog.acl(&object, column));
         }
-        for (at, holds) in stored.iter().flat_map(|protection| {
+        for (at, holds) in stored.iter().flat_map(|access_control| {
             enabled
-                .zip(Some(protection.row_security))
+                .zip(Some(access_control.row_security))
                 .into_iter()
-                .chain(forced.zip(Some(protection.is_forced)))
+                .chain(forced.zip(Some(access_control.is_forced)))
         }) {
             row[at] = Datum::Bool(holds);
         }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::dialogue::Dialogue;
 use crate::instance::Instance;
+use crate::internal_session::InternalSession;
 use crate::login::Identified;
 use crate::run::{Completion, Request};
 use crate::session::Session;
@@ -386,10 +386,10 @@ impl Instance {
             &[("application_name", "schema change")],
         )?;
         caller.refuses_routines = role.is_none();
-        let dialogue = Dialogue::open(self, caller);
-        dialogue.send([startup, ClientRequest::Query(sql), ClientRequest::Terminate]);
+        let internal_session = InternalSession::open(self, caller);
+        internal_session.send([startup, ClientRequest::Query(sql), ClientRequest::Terminate]);
         let mut result = Ok(());
-        while let Some(reply) = poll_fn(|task| dialogue.poll_reply(task)).await {
+        while let Some(reply) = poll_fn(|task| internal_session.poll_reply(task)).await {
             if let ClientReply::Error(error) | ClientReply::Fatal(error) = reply {
                 result = result.and(Err(error));
             }

@@ -77,7 +77,10 @@ impl Instance {
             refusal: watch::channel(Some(starting)).0,
             connected: RefCell::default(),
         });
-        instance.services.opener.get_or_init(|| super::dialogue::opener(Rc::downgrade(&instance)));
+        instance
+            .services
+            .opener
+            .get_or_init(|| super::internal_session::opener(Rc::downgrade(&instance)));
         instance.services.source.cells.register(&instance);
         instance.services.source.cells.register(&instance.services);
         if instance.services.source.cells.has_others() {

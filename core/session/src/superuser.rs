@@ -11,7 +11,7 @@ use shardforge_kv::txn::types::LockWait;
 use shardforge_pg_catalog::replication::slots;
 use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
 use shardforge_planner::catalog::objects::DefaultSetting;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::store::rows;
 
 /// The parameters that can keep a session from removing a default, each with a value that does not.

@@ -221,7 +221,7 @@ impl<'a> RunningCall<'a> {
             return self.run_alone(statements, None).await;
         }
         let session = self.transaction()?;
-        let results = self.run_all(&session.dialogue, statements).await;
+        let results = self.run_all(&session.internal_session, statements).await;
         // A call that has stopped between two statements has left a part of its writes in a sound transaction.
         self.release(&session, results.is_ok() || self.has_failed_block);
         Ok((results?, String::new()))
@@ -258,10 +258,10 @@ impl<'a> RunningCall<'a> {
         version: Option<u64>,
     ) -> Result<Vec<ApiResult>, SqlError> {
         let services = &self.instance.services;
-        let dialogue = self.open().await?;
+        let internal_session = self.open().await?;
         let is_single = matches!(statements, [one] if one.parameter_sets.len() == 1);
         if version.is_none() && is_single {
-            return self.run_all(&dialogue, statements).await;
+            return self.run_all(&internal_session, statements).await;
         }
         if let Some(expected) = version
             && services.catalog.refresh(&services.source).await?.version() != expected
@@ -270,27 +270,28 @@ impl<'a> RunningCall<'a> {
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .hint("Read the schema again."));
         }
-        self.command(&dialogue, "BEGIN").await?;
-        let results = self.run_all(&dialogue, statements).await?;
+        self.command(&internal_session, "BEGIN").await?;
+        let results = self.run_all(&internal_session, statements).await?;
         let open = services
             .clients
             .borrow()
-            .get(&dialogue.process.get())
+            .get(&internal_session.process.get())
             .and_then(|client| client.activity.transaction());
         if let Some((open, version)) = open.zip(version) {
             open.txn.require_catalog(version);
         }
-        self.command(&dialogue, "COMMIT").await.map(|_| results)
+        self.command(&internal_session, "COMMIT").await.map(|_| results)
     }
 
     /// Begins a transaction. That of a cursor only reads, because the caller need not fetch it to its end.
     async fn begin(&mut self, is_of_cursor: bool) -> Result<Rc<ParkedSession>, SqlError> {
-        let dialogue = self.open().await?;
-        self.command(&dialogue, if is_of_cursor { "BEGIN READ ONLY" } else { "BEGIN" }).await?;
+        let internal_session = self.open().await?;
+        self.command(&internal_session, if is_of_cursor { "BEGIN READ ONLY" } else { "BEGIN" })
+            .await?;
         Ok(self.server.parked.add(
             &self.instance.services,
             self.caller.principal.oid,
-            dialogue,
+            internal_session,
             is_of_cursor,
         ))
     }
@@ -315,7 +316,7 @@ impl<'a> RunningCall<'a> {
             Ending::Rollback => "ROLLBACK".to_owned(),
             Ending::Prepare(name) => ApiStatement::with_literal("PREPARE TRANSACTION", name).sql,
         };
-        let tag = self.command(&session.dialogue, &sql).await;
+        let tag = self.command(&session.internal_session, &sql).await;
         self.release(&session, false);
         if tag? == "ROLLBACK" && *ending != Ending::Rollback {
             let message =
@@ -335,7 +336,13 @@ impl<'a> RunningCall<'a> {
         let portal = format!("api{}", session.portals.get());
         let values = statement.parameter_sets.first().map_or(&[][..], Vec::as_slice);
         let fetched = self
-            .start_portal(&session.dialogue, Some(&statement.sql), values, &portal, rows_max)
+            .start_portal(
+                &session.internal_session,
+                Some(&statement.sql),
+                values,
+                &portal,
+                rows_max,
+            )
             .await;
         self.leave_cursor(&session, &portal, fetched).await
     }
@@ -347,7 +354,7 @@ impl<'a> RunningCall<'a> {
         let (id, portal) = parts.ok_or_else(|| unknown_id(services, cursor))?;
         let session = self.server.parked.take(services, self.caller.principal.oid, id)?;
         let fetched = match rows_max {
-            Some(rows_max) => self.run_portal(&session.dialogue, portal, rows_max).await,
+            Some(rows_max) => self.run_portal(&session.internal_session, portal, rows_max).await,
             None => Ok(ResultPart::default()),
         };
         self.leave_cursor(&session, portal, fetched).await
@@ -362,8 +369,8 @@ impl<'a> RunningCall<'a> {
     ) -> Performed {
         if let Ok((_, false)) = fetched {
             let closed = match session.is_of_cursor {
-                true => self.command(&session.dialogue, "COMMIT").await.map(drop),
-                false => self.close_portal(&session.dialogue, portal).await,
+                true => self.command(&session.internal_session, "COMMIT").await.map(drop),
+                false => self.close_portal(&session.internal_session, portal).await,
             };
             fetched = closed.and(fetched);
         }

@@ -9,7 +9,7 @@ use super::message::UNKNOWN_ID;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
-use shardforge_session::dialogue::Dialogue;
+use shardforge_session::internal_session::InternalSession;
 use shardforge_sql::context::services::Services;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ const SWEEP_EVERY: Duration = Duration::from_millis(500);
 pub(super) struct ParkedSession {
     /// The machine number and 128 random bits, such as `n2-1f…`.
     pub(super) id: String,
-    pub(super) dialogue: Dialogue,
+    pub(super) internal_session: InternalSession,
     /// Whether the transaction exists only for one cursor.
     pub(super) is_of_cursor: bool,
     /// The number of portals so far.
@@ -40,7 +40,7 @@ impl ParkedSessions {
         self: &Rc<Self>,
         services: &Rc<Services>,
         role: u32,
-        dialogue: Dialogue,
+        internal_session: InternalSession,
         is_of_cursor: bool,
     ) -> Rc<ParkedSession> {
         let machine = services.config.node.machine_number();
@@ -49,7 +49,7 @@ impl ParkedSessions {
         let idle_since = Cell::new(services.clock.now().mono);
         let session = Rc::new(ParkedSession {
             id,
-            dialogue,
+            internal_session,
             is_of_cursor,
             portals: Cell::new(0),
             role,
@@ -58,7 +58,7 @@ impl ParkedSessions {
         let mut sessions = self.sessions.borrow_mut();
         // A session that has ended stays for its last error, and does not count as a connection.
         if 2 * limit::SESSIONS_MAX <= sessions.len() {
-            sessions.retain(|_, session| !session.dialogue.has_ended());
+            sessions.retain(|_, session| !session.internal_session.has_ended());
         }
         sessions.insert(session.id.clone(), Rc::clone(&session));
         if !self.is_swept.replace(true) {

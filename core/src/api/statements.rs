@@ -13,7 +13,7 @@ use super::server::cancelled;
 use super::transfer::joined;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
-use shardforge_session::dialogue::Dialogue;
+use shardforge_session::internal_session::InternalSession;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
 
 /// The results of a call that is not streamed.
@@ -35,40 +35,40 @@ pub(super) type ResultPart = (ApiResult, bool);
 
 impl RunningCall<'_> {
     /// Opens a session with the options of the call.
-    pub(super) async fn open(&mut self) -> Result<Dialogue, SqlError> {
-        let dialogue = Dialogue::open(self.instance, self.caller.clone());
+    pub(super) async fn open(&mut self) -> Result<InternalSession, SqlError> {
+        let internal_session = InternalSession::open(self.instance, self.caller.clone());
         let database = Some(self.options.database.as_str()).filter(|name| !name.is_empty());
-        dialogue.send([ClientRequest::Startup {
+        internal_session.send([ClientRequest::Startup {
             user: self.caller.principal.name.clone(),
             database: database.unwrap_or("postgres").to_owned(),
             parameters: self.options.settings.clone(),
         }]);
-        self.collect(&dialogue).await?;
-        Ok(dialogue)
+        self.collect(&internal_session).await?;
+        Ok(internal_session)
     }
 
     /// Runs a statement that begins or ends a transaction. Returns its tag.
     pub(super) async fn command(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         sql: &str,
     ) -> Result<String, SqlError> {
         self.check_stop()?;
-        dialogue.send([ClientRequest::Query(sql.to_owned())]);
-        Ok(self.collect(dialogue).await?.0.tag)
+        internal_session.send([ClientRequest::Query(sql.to_owned())]);
+        Ok(self.collect(internal_session).await?.0.tag)
     }
 
     /// Runs each statement with each of its sets of parameters.
     pub(super) async fn run_all(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         statements: &[ApiStatement],
     ) -> Result<Vec<ApiResult>, SqlError> {
         let mut results = Vec::new();
         for statement in statements {
             for (number, values) in statement.parameter_sets.iter().enumerate() {
                 let sql = (number == 0).then_some(statement.sql.as_str());
-                results.push(self.start_portal(dialogue, sql, values, "", 0).await?.0);
+                results.push(self.start_portal(internal_session, sql, values, "", 0).await?.0);
                 // Many short statements would keep other clients waiting.
                 if results.len().is_multiple_of(8) {
                     self.instance.services.clock.pause().await;
@@ -82,7 +82,7 @@ impl RunningCall<'_> {
     /// Creates a portal and runs it. Without a text it uses the statement of the last portal.
     pub(super) async fn start_portal(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         sql: Option<&str>,
         values: &[Option<Bytes>],
         portal: &str,
@@ -94,38 +94,38 @@ impl RunningCall<'_> {
             sql: sql.to_owned(),
             parameter_types: Vec::new(),
         };
-        dialogue.send(sql.map(parse).into_iter().chain([ClientRequest::Bind {
+        internal_session.send(sql.map(parse).into_iter().chain([ClientRequest::Bind {
             portal: portal.to_owned(),
             statement: String::new(),
             parameter_formats: Vec::new(),
             parameters: values.to_vec(),
             result_formats: Vec::new(),
         }]));
-        self.run_portal(dialogue, portal, rows_max).await
+        self.run_portal(internal_session, portal, rows_max).await
     }
 
     pub(super) async fn run_portal(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         portal: &str,
         rows_max: u32,
     ) -> Result<ResultPart, SqlError> {
         let execute = ClientRequest::Execute { portal: portal.to_owned(), rows_max };
-        dialogue.send([
+        internal_session.send([
             ClientRequest::DescribePortal(portal.to_owned()),
             execute,
             ClientRequest::Sync,
         ]);
-        self.collect(dialogue).await
+        self.collect(internal_session).await
     }
 
     pub(super) async fn close_portal(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         portal: &str,
     ) -> Result<(), SqlError> {
-        dialogue.send([ClientRequest::ClosePortal(portal.to_owned()), ClientRequest::Sync]);
-        self.collect(dialogue).await.map(drop)
+        internal_session.send([ClientRequest::ClosePortal(portal.to_owned()), ClientRequest::Sync]);
+        self.collect(internal_session).await.map(drop)
     }
 
     /// Fails if the call was cancelled, or its time is over.
@@ -137,14 +137,17 @@ impl RunningCall<'_> {
     }
 
     /// Takes the replies up to ReadyForQuery. A cancelled statement that succeeds anyway is a success, because it may have committed.
-    pub(super) async fn collect(&mut self, dialogue: &Dialogue) -> Result<ResultPart, SqlError> {
-        dialogue.handle.trace(self.options.trace_parent);
+    pub(super) async fn collect(
+        &mut self,
+        internal_session: &InternalSession,
+    ) -> Result<ResultPart, SqlError> {
+        internal_session.handle.trace(self.options.trace_parent);
         let mut result = ApiResult::default();
         let mut has_more = false;
         let mut failure = None;
         let mut is_loading = false;
         loop {
-            let reply = self.next_reply(dialogue).await.unwrap_or_else(|| {
+            let reply = self.next_reply(internal_session).await.unwrap_or_else(|| {
                 ClientReply::Fatal(SqlError::new(
                     sqlstate::ADMIN_SHUTDOWN,
                     "the session of the transaction has ended",
@@ -159,7 +162,9 @@ impl RunningCall<'_> {
                 _ => 0, // not kept
             };
             match reply {
-                ClientReply::BackendKeyData { process, .. } => dialogue.process.set(process),
+                ClientReply::BackendKeyData { process, .. } => {
+                    internal_session.process.set(process)
+                }
                 ClientReply::RowDescription(columns) => result.columns = columns.to_vec(),
                 ClientReply::DataRows(rows) => {
                     self.rows += rows.ends.len() as u64;
@@ -171,7 +176,7 @@ impl RunningCall<'_> {
                 }
                 ClientReply::CopyInResponse(..) => {
                     let is_first = !std::mem::replace(&mut is_loading, true);
-                    self.want_rows(dialogue, is_first.then(|| take(&mut result.columns)));
+                    self.want_rows(internal_session, is_first.then(|| take(&mut result.columns)));
                 }
                 ClientReply::Notice(severity, notice) => result.notices.push((severity, notice)),
                 ClientReply::CommandComplete(tag) => result.tag = tag,
@@ -233,7 +238,7 @@ impl RunningCall<'_> {
     }
 
     /// Waits for a reply, and for a slow caller. Returns `None` if the session has ended.
-    async fn next_reply(&mut self, dialogue: &Dialogue) -> Option<ClientReply> {
+    async fn next_reply(&mut self, internal_session: &InternalSession) -> Option<ClientReply> {
         let services = &self.instance.services;
         let control = self.control;
         let is_blocked = || UNCONFIRMED_MAX <= control.unconfirmed.get();
@@ -250,7 +255,7 @@ impl RunningCall<'_> {
                 (false, _) => Mono::MAX,
             };
             if is_stopped {
-                services.clock.urgently(|| dialogue.handle.cancel());
+                services.clock.urgently(|| internal_session.handle.cancel());
             } else if due <= now {
                 match was_blocked {
                     true => control.interrupt(cancelled("a caller that does not read")),
@@ -267,7 +272,7 @@ impl RunningCall<'_> {
                 match (control.stop.borrow().is_some(), is_blocked()) {
                     state if state != (is_stopped, was_blocked) => Poll::Ready(None),
                     (false, true) => Poll::Pending,
-                    _ => dialogue.poll_reply(task).map(Some),
+                    _ => internal_session.poll_reply(task).map(Some),
                 }
             });
             let reply = match if is_stopped { due } else { due.min(self.deadline) } {

@@ -14,7 +14,7 @@ use super::server::CallControl;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::split_name;
 use shardforge_session::SessionHandle;
-use shardforge_session::dialogue::Dialogue;
+use shardforge_session::internal_session::InternalSession;
 use shardforge_sql::protocol::{ClientRequest, DataRows, FieldDescription};
 
 const PIECES_AHEAD: usize = 4;
@@ -59,7 +59,10 @@ impl RunningCall<'_> {
     /// Sends the rows of a query. A transaction of its own only reads, because the shell may fail to convert a row.
     pub(super) async fn export(&mut self, query: &ApiStatement, format: RowFormat) -> Performed {
         self.options.settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
-        self.transfer(async |call, dialogue| call.send_query(dialogue, query, format).await).await
+        self.transfer(async |call, internal_session| {
+            call.send_query(internal_session, query, format).await
+        })
+        .await
     }
 
     /// Runs COPY FROM with the pieces that the shell sends.
@@ -78,21 +81,21 @@ impl RunningCall<'_> {
         };
         let table = quoted(&split_name(&load.table), ".");
         let sql = format!("COPY {table}{columns} FROM STDIN ({options})");
-        self.transfer(async |call, dialogue| call.copy(dialogue, sql).await).await
+        self.transfer(async |call, internal_session| call.copy(internal_session, sql).await).await
     }
 
     /// Performs `work` in the transaction of the options, or in a new session.
     async fn transfer(
         &mut self,
-        work: impl AsyncFnOnce(&mut Self, &Dialogue) -> Result<ApiResult, SqlError>,
+        work: impl AsyncFnOnce(&mut Self, &InternalSession) -> Result<ApiResult, SqlError>,
     ) -> Performed {
         self.is_bulk = true;
         let result = if self.options.transaction.is_empty() {
-            let dialogue = self.open().await?;
-            work(self, &dialogue).await
+            let internal_session = self.open().await?;
+            work(self, &internal_session).await
         } else {
             let session = self.transaction()?;
-            let result = work(self, &session.dialogue).await;
+            let result = work(self, &session.internal_session).await;
             self.release(&session, result.is_ok() || self.has_failed_block);
             result
         };
@@ -101,12 +104,12 @@ impl RunningCall<'_> {
 
     async fn send_query(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         query: &ApiStatement,
         format: RowFormat,
     ) -> Result<ApiResult, SqlError> {
         // Parse accepts only one whole statement, so the text cannot leave the parentheses of COPY.
-        dialogue.send([
+        internal_session.send([
             ClientRequest::Parse {
                 name: String::new(),
                 sql: query.sql.clone(),
@@ -115,7 +118,7 @@ impl RunningCall<'_> {
             ClientRequest::DescribeStatement(String::new()),
             ClientRequest::Sync,
         ]);
-        let columns = self.collect(dialogue).await?.0.columns;
+        let columns = self.collect(internal_session).await?.0.columns;
         let parameters = query.parameter_sets.first().cloned().unwrap_or_default();
 
         // The format CSV uses COPY, which has no parameters.
@@ -127,14 +130,14 @@ impl RunningCall<'_> {
         } else if format == RowFormat::Csv {
             let sql = query.sql.trim_end_matches(|c: char| c == ';' || c.is_ascii_whitespace());
             return self
-                .copy(dialogue, format!("COPY ({sql}\n) TO STDOUT (FORMAT csv, HEADER)"))
+                .copy(internal_session, format!("COPY ({sql}\n) TO STDOUT (FORMAT csv, HEADER)"))
                 .await;
         }
 
         // Other formats stream the rows of a portal.
         self.check_stop()?;
         self.is_streamed = true;
-        dialogue.send([ClientRequest::Bind {
+        internal_session.send([ClientRequest::Bind {
             portal: String::new(),
             statement: String::new(),
             parameter_formats: Vec::new(),
@@ -144,27 +147,33 @@ impl RunningCall<'_> {
                 .map(|column| i16::from(is_exported_binary(column)))
                 .collect(),
         }]);
-        Ok(self.run_portal(dialogue, "", 0).await?.0)
+        Ok(self.run_portal(internal_session, "", 0).await?.0)
     }
 
-    async fn copy(&mut self, dialogue: &Dialogue, sql: String) -> Result<ApiResult, SqlError> {
+    async fn copy(
+        &mut self,
+        internal_session: &InternalSession,
+        sql: String,
+    ) -> Result<ApiResult, SqlError> {
         self.check_stop()?;
         self.is_streamed = true;
-        dialogue.send([ClientRequest::Query(sql)]);
+        internal_session.send([ClientRequest::Query(sql)]);
         // The caller has never seen the text to which a position refers.
-        Ok(self.collect(dialogue).await.map_err(SqlError::without_position)?.0)
+        Ok(self.collect(internal_session).await.map_err(SqlError::without_position)?.0)
     }
 
     /// Requests pieces. Only the session's first request has columns. Each later one follows a piece.
     pub(super) fn want_rows(
         &mut self,
-        dialogue: &Dialogue,
+        internal_session: &InternalSession,
         columns: Option<Vec<FieldDescription>>,
     ) {
         let control = self.control;
         let pieces = if columns.is_some() { PIECES_AHEAD } else { 1 };
         if columns.is_some() {
-            control.intake.replace(Some(Intake { session: dialogue.handle.clone(), wanted: 0 }));
+            control
+                .intake
+                .replace(Some(Intake { session: internal_session.handle.clone(), wanted: 0 }));
         }
         let is_open =
             control.intake.borrow_mut().as_mut().map(|intake| intake.wanted += pieces).is_some();

@@ -2,7 +2,7 @@
 
 use shardforge_core::base::codec::CodecError;
 use shardforge_core::planner::catalog::descriptor::TableDescriptor;
-use shardforge_core::planner::catalog::system_table::Described;
+use shardforge_core::planner::catalog::system_table::Descriptor;
 
 use crate::{objects, values};
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use shardforge_core::base::format;
+use shardforge_core::value::columnar::batch::{BatchBuilder, ColumnBatch};
+use shardforge_core::value::columnar::fragment::{Fragment, Morsel, Stage};
+use shardforge_core::value::columnar::join::{JoinSpec, JoinTable, ProbeOutput};
+use shardforge_core::value::columnar::sort::SortColumn;
+use shardforge_core::value::columnar::wire::{from_wire, to_wire};
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::expr::{CompareOp, Expr};
 use shardforge_core::value::types::DataType;
-use shardforge_core::value::vector::batch::{BatchBuilder, ColumnBatch};
-use shardforge_core::value::vector::fragment::{Fragment, Morsel, Stage};
-use shardforge_core::value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
-use shardforge_core::value::vector::sort::SortColumn;
-use shardforge_core::value::vector::wire::{from_wire, to_wire};
 
 use crate::Case;
 

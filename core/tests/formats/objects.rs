@@ -23,14 +23,14 @@ use shardforge_core::planner::catalog::partition::Partitioning;
 use shardforge_core::planner::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
-use shardforge_core::planner::catalog::security::{PolicyCondition, Protection, RowPolicy};
+use shardforge_core::planner::catalog::security::{AccessControl, PolicyCondition, RowPolicy};
 use shardforge_core::planner::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_core::planner::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
-use shardforge_core::planner::catalog::system_table::Described;
+use shardforge_core::planner::catalog::system_table::Descriptor;
 use shardforge_core::sql::store::large_object::LargeObject;
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::expr::{EvalContext, cast};
-use shardforge_core::value::terms::TermKind;
+use shardforge_core::value::inverted::TermKind;
 use shardforge_core::value::types::DataType;
 use shardforge_core::value::types::datetime::Zone;
 use shardforge_core::value::types::precision::TimePrecision;
@@ -39,7 +39,7 @@ const RULES: TypeRules =
     TypeRules { precision: Some(TimePrecision(3)), domain: Some(16_440), collation: None };
 
 /// Returns the case of a descriptor, and gives each of its texts resolutions.
-pub(crate) fn with_texts<D: Described + HasStoredSql + Debug + PartialEq + 'static>(
+pub(crate) fn with_texts<D: Descriptor + HasStoredSql + Debug + PartialEq + 'static>(
     mut descriptor: D,
 ) -> Case {
     for (text, number) in descriptor.stored_mut().into_iter().zip(1..) {
@@ -173,7 +173,7 @@ pub(crate) fn setting() -> DefaultSetting {
     DefaultSetting { role: 10, database: 5, name: "timezone".into(), value: "UTC".into() }
 }
 
-pub(crate) fn protection(view: ViewDescriptor) -> Protection {
+pub(crate) fn access_control(view: ViewDescriptor) -> AccessControl {
     let policy = RowPolicy {
         oid: 16_400,
         name: "own".into(),
@@ -184,7 +184,7 @@ pub(crate) fn protection(view: ViewDescriptor) -> Protection {
         check: None,
     };
     let item = AclItem { grantee: 16_401, grantor: 10, rights: 3, options: 2 };
-    Protection {
+    AccessControl {
         of: (5, 16_384, None),
         lists: [(1, vec![item])].into(),
         row_security: true,

@@ -30,7 +30,7 @@ use shardforge_core::planner::catalog::objects::{
     CommentDescriptor, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, ViewDescriptor,
     ViewField, ViewTable, ViewUse,
 };
-use shardforge_core::planner::catalog::system_table::{Described, relation_key};
+use shardforge_core::planner::catalog::system_table::{Descriptor, relation_key};
 use shardforge_core::raft::{Ballot, Membership, StoredMembership};
 use shardforge_core::replica::command::{Command, Part, VersionWrite};
 use shardforge_core::replica::intent::PreparedPart;
@@ -85,7 +85,7 @@ where
     case(format, value, encode, move |bytes| from_versioned(format, bytes))
 }
 
-pub fn described<D: Described + Debug + PartialEq + 'static>(value: D) -> Case {
+pub fn described<D: Descriptor + Debug + PartialEq + 'static>(value: D) -> Case {
     case(D::FORMAT, value, |value| value.encode().to_vec(), D::decode)
 }
 
@@ -488,7 +488,7 @@ fn catalog() -> [Case; 16] {
         server_key: Bytes::from_static(&[2; 32]),
     };
     let read_key = |bytes: &[u8]| Ok(Key(Bytes::copy_from_slice(bytes)));
-    let protection = objects::protection(view.clone());
+    let access_control = objects::access_control(view.clone());
     [
         case(format::CATALOG, relation_key(5, "public", "t"), |key| key.0.to_vec(), read_key),
         described(database),
@@ -501,7 +501,7 @@ fn catalog() -> [Case; 16] {
         described(objects::statistics()),
         described(objects::lineage()),
         versioned(format::LARGE_OBJECT, objects::large_object()),
-        objects::with_texts(protection),
+        objects::with_texts(access_control),
         objects::with_texts(view),
         described(comment()),
         described(extension()),

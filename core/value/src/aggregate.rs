@@ -139,10 +139,10 @@ pub struct AggregateCall {
     /// The aggregate function.
     pub kind: AggregateKind,
     /// The types to which the arguments are cast.
-    #[serde(with = "crate::vector::wire")]
+    #[serde(with = "crate::columnar::wire")]
     pub args: Vec<DataType>,
     /// The type of the result.
-    #[serde(with = "crate::vector::wire")]
+    #[serde(with = "crate::columnar::wire")]
     pub returns: DataType,
 }
 

@@ -14,7 +14,7 @@ use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
 
 use crate::datum::Datum;
 use crate::types::DataType;
-use crate::types::bounds::{Allowance, ArrayBuilder, check_size};
+use crate::types::bounds::{ArrayBuilder, WorkBudget, check_size};
 use crate::types::record::{Record, RowType};
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -169,7 +169,7 @@ pub fn row_of(values: Vec<Datum>) -> Datum {
 /// # Errors
 ///
 /// 54000 or 54001 if the value is too long.
-pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Datum, SqlError> {
+pub fn sort_key(value: &Datum, rule: &Datum, budget: &WorkBudget) -> Result<Datum, SqlError> {
     match (value, rule) {
         (Datum::Null, _) | (_, Datum::Null) => Ok(value.clone()),
         (Datum::Array(array), Datum::Bool(_)) if array.element == DataType::Oid => {
@@ -178,7 +178,7 @@ pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Da
         }
         (Datum::Array(array), _) => {
             let mut keys = ArrayBuilder::default();
-            array.items.iter().try_for_each(|item| keys.push(sort_key(item, rule, allowance)?))?;
+            array.items.iter().try_for_each(|item| keys.push(sort_key(item, rule, budget)?))?;
             Ok(array.with_items(key_type(&array.element, rule), keys.into_items()))
         }
         (Datum::Record(row), Datum::Record(rules)) => {
@@ -186,11 +186,11 @@ pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Da
                 .values
                 .iter()
                 .zip(&rules.values)
-                .map(|(field, rule)| sort_key(field, rule, allowance));
+                .map(|(field, rule)| sort_key(field, rule, budget));
             Ok(Record::datum(&key_row(&row.ty, rules), keys.collect::<Result<_, _>>()?))
         }
-        (Datum::Compound(citext), _) => sort_key(&citext.compared()[0], rule, allowance),
-        _ => string_key(value.get()?, rule.get()?, allowance),
+        (Datum::Compound(citext), _) => sort_key(&citext.compared()[0], rule, budget),
+        _ => string_key(value.get()?, rule.get()?, budget),
     }
 }
 
@@ -214,8 +214,8 @@ fn mark_pairs(value: &str) -> u64 {
 }
 
 /// The key is text, so that an index can store it in place of its string.
-fn string_key(value: &str, rule: &str, allowance: &Allowance) -> Result<Datum, SqlError> {
-    allowance.spend(10 + value.len() as u64 + mark_pairs(value) / MARK_PAIRS_PER_UNIT)?;
+fn string_key(value: &str, rule: &str, budget: &WorkBudget) -> Result<Datum, SqlError> {
+    budget.spend(10 + value.len() as u64 + mark_pairs(value) / MARK_PAIRS_PER_UNIT)?;
     let tag = rule.trim_start_matches('~');
     let mut bytes = Vec::new();
     LAST.with_borrow_mut(|last| {

@@ -7,7 +7,7 @@
 //! | [`codec`] | the four forms of a value: text and binary for clients, keys and rows for the store |
 //! | [`functions`], [`aggregate`] | the built-in functions, operators and aggregates |
 //! | [`expr`] | bound expressions, and their evaluation for one row |
-//! | [`vector`] | batches of columns, and the kernels that filter, sort, group and join them |
+//! | [`columnar`] | batches of columns, and the kernels that filter, sort, group and join them |
 //!
 //! # Example
 //!
@@ -32,12 +32,12 @@
 pub mod aggregate;
 pub mod codec;
 pub mod collation;
+pub mod columnar;
 pub mod datum;
 pub mod expr;
 pub mod functions;
+pub mod inverted;
 pub mod nearest;
 mod pgp;
 pub mod search;
-pub mod terms;
 pub mod types;
-pub mod vector;

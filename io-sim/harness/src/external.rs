@@ -18,7 +18,7 @@ use shardforge_io_sim::{ClientScript, Fault, Next, Outcome};
 
 use crate::checker::watch::Watch;
 use crate::checker::{converged, unlocked};
-use crate::finding::{Checker, Judge, Violation};
+use crate::finding::{Checker, Reporter, Violation};
 use crate::named::Named;
 use crate::optional_workloads::Setting;
 use crate::retry::{retry, wait};
@@ -60,7 +60,7 @@ pub trait Scheduler {
 pub fn machines(seed: u64) -> Rc<Machines> {
     let named = Run { named: Some(Named::default()), ..Run::plain(seed, Depth::Everything) };
     let cluster = crate::setup::make(&named).0;
-    let mut watch = Watch::new(Judge::default(), 0);
+    let mut watch = Watch::new(Reporter::default(), 0);
     let observer = move |hosts: &BTreeMap<NodeId, Host>, id| {
         // Both schedulers report a panic only by its text.
         if let Err(thrown) = catch_unwind(AssertUnwindSafe(|| watch.look(hosts, id))) {
@@ -87,7 +87,7 @@ pub fn run(
     let mut contract = named.clone();
     contract.reconnect_ms = scheduler.reconnect_ms();
     let run = Run { named: Some(contract), ..Run::plain(setting.seed, Depth::Everything) };
-    let judge = Judge::default();
+    let reporter = Reporter::default();
     scheduler.init();
     let world = &mut External { scheduler, clients: 0, ended: Rc::default() };
     retry(world, &scenario::standard_schema())?;
@@ -97,9 +97,9 @@ pub fn run(
     world.run_for(AFTER_HEAL);
     *setting.stop.borrow_mut() = true;
     let answered = wait(world, |world| world.ended.get() == world.clients);
-    judge.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
+    reporter.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
     let history = setting.history.borrow();
-    scenario::check_clients(&judge, world, &history)?;
+    scenario::check_clients(&reporter, world, &history)?;
     unlocked::check(world)?;
     wait(world, |world| world.check_replicas().is_ok());
     world.check_replicas()?;

@@ -17,7 +17,7 @@ pub enum Checker {
     /// Each index is committed in the same term on all nodes.
     StateMachineSafety,
     /// Votes, commit indexes and applied indexes never decrease while a node runs.
-    Monotony,
+    Monotonicity,
     /// A replica purges only applied entries and applies only committed ones.
     IndexOrder,
     /// A log is purged only as far as the store is flushed.
@@ -117,7 +117,7 @@ impl Checker {
         Self::LeaderCompleteness,
         Self::LogMatching,
         Self::StateMachineSafety,
-        Self::Monotony,
+        Self::Monotonicity,
         Self::IndexOrder,
         Self::PurgedIsFlushed,
         Self::ShortTurns,
@@ -199,12 +199,12 @@ impl fmt::Display for Violation {
 
 /// Decides about violations. The first one of a checker that is not muted ends the run.
 #[derive(Clone, Debug, Default)]
-pub struct Judge {
+pub struct Reporter {
     muted: Rc<BTreeSet<Checker>>,
 }
 
-impl Judge {
-    /// Creates a judge that ignores the violations of the muted checkers.
+impl Reporter {
+    /// Creates a reporter that ignores the violations of the muted checkers.
     pub fn muting(muted: BTreeSet<Checker>) -> Self {
         Self { muted: Rc::new(muted) }
     }
@@ -230,7 +230,7 @@ impl Judge {
         if right {
             return Ok(());
         }
-        self.hear(Err(Violation::new(checker, what())))
+        self.filter(Err(Violation::new(checker, what())))
     }
 
     /// Returns `Ok` for the violation of a muted checker. Passes all other results on.
@@ -238,7 +238,7 @@ impl Judge {
     /// # Errors
     ///
     /// The violation, if its checker is not muted.
-    pub fn hear(&self, verdict: Result<(), Violation>) -> Result<(), Violation> {
+    pub fn filter(&self, verdict: Result<(), Violation>) -> Result<(), Violation> {
         match verdict {
             Err(violation) if self.muted.contains(&violation.checker) => Ok(()),
             other => other,

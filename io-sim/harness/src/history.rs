@@ -118,7 +118,7 @@ pub struct Clearing {
 
 /// A committed read of a small table.
 #[derive(Clone, Debug)]
-pub struct Look {
+pub struct Observation {
     /// The table's number.
     pub table: u32,
     /// The time of the transaction.
@@ -137,7 +137,7 @@ pub struct TableHistory {
     /// Removals of all rows of a table.
     pub clearings: Vec<Clearing>,
     /// Committed reads.
-    pub looks: Vec<Look>,
+    pub observations: Vec<Observation>,
     /// Differences between a read through an index and a read of the table in the same transaction.
     pub disagreements: Vec<String>,
 }

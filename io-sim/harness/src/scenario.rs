@@ -20,7 +20,7 @@ use crate::checker::watch::Watch;
 use crate::checker::{
     bank, converged, drills, log_copies, predicate, progress, reports, retained, serial, unlocked,
 };
-use crate::finding::{Checker, Judge, Violation};
+use crate::finding::{Checker, Reporter, Violation};
 use crate::history::History;
 use crate::model::{self, Realms};
 use crate::named::Named;
@@ -174,7 +174,7 @@ pub struct Finding {
 ///
 /// The first violation of a checker that is not muted.
 pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
-    let judge = Judge::muting(run.muted.clone());
+    let reporter = Reporter::muting(run.muted.clone());
     let (cluster, plan) = make(run);
     let mut world = World::new(
         run.seed ^ u64::from(run.variant) << 32,
@@ -183,7 +183,7 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
         if run.record { Trace::recording() } else { Trace::default() },
     );
     world.recording = (run.recording || run.named.is_some()).then(Recording::default);
-    let attacked = AssertUnwindSafe(|| attack(run, &judge, &mut world, &plan));
+    let attacked = AssertUnwindSafe(|| attack(run, &reporter, &mut world, &plan));
     let verdict = catch_unwind(attacked).unwrap_or_else(|thrown| Err(violation(thrown.as_ref())));
     let lines = world.trace().lines().to_vec();
     match verdict {
@@ -261,7 +261,7 @@ fn add_clients(
 
 fn attack(
     run: &Run,
-    judge: &Judge,
+    reporter: &Reporter,
     world: &mut World,
     plan: &FaultPlan,
 ) -> Result<Report, Violation> {
@@ -273,10 +273,10 @@ fn attack(
 
     // Install the checkers that run after each input.
     let row_bytes = if extras.contains(&Extra::Large) { limit::ROW_BYTES_MAX } else { 0 };
-    let mut watch = Watch::new(judge.clone(), row_bytes);
+    let mut watch = Watch::new(reporter.clone(), row_bytes);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
     if run.is_inspected() {
-        invariants::watch(world, judge);
+        invariants::watch(world, reporter);
     }
 
     // Initialize the cluster, create the tables and start the clients.
@@ -307,32 +307,32 @@ fn attack(
     world.run_for(AFTER_HEAL);
     if changes_topology(run) {
         let has_short_log = limits.0.contains_key("log_transfer_bytes");
-        judge.hear(topology::finish(run.seed, world, has_short_log.then_some(stop)))?;
+        reporter.filter(topology::finish(run.seed, world, has_short_log.then_some(stop)))?;
     }
 
     // Stop the clients, and check what they have seen.
     *stop.borrow_mut() = true;
     let answered = wait(world, World::clients_done);
     if run.depth == Depth::Everything && is_standard {
-        judge.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
-        check_clients(judge, world, &history.borrow())?;
-        extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
-        model::check(&realms, judge, world)?;
-        judge.hear(unlocked::check(world))?;
+        reporter.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
+        check_clients(reporter, world, &history.borrow())?;
+        extras.iter().try_for_each(|extra| extra.check(reporter, world, &history.borrow()))?;
+        model::check(&realms, reporter, world)?;
+        reporter.filter(unlocked::check(world))?;
     }
     if changes_topology(run) {
-        judge.hear(retained::check(world))?;
+        reporter.filter(retained::check(world))?;
     }
 
     // Check the calm cluster: its replicas must converge, nothing may be left over, and the drills must pass.
     await_convergence(world);
-    judge.hear(converged::check(world))?;
+    reporter.filter(converged::check(world))?;
     if run.is_inspected() && answered {
-        judge.hear(invariants::idle::check(world))?;
-        judge.hear(log_copies::check(run.seed, world))?;
-        judge.hear(reports::check(run.seed, world))?;
-        judge.hear(progress::check(run.seed, &limits, world))?;
-        judge.hear(drills::check(run, world))?;
+        reporter.filter(invariants::idle::check(world))?;
+        reporter.filter(log_copies::check(run.seed, world))?;
+        reporter.filter(reports::check(run.seed, world))?;
+        reporter.filter(progress::check(run.seed, &limits, world))?;
+        reporter.filter(drills::check(run, world))?;
     }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow(), &realms);
@@ -386,7 +386,7 @@ pub(crate) fn script(setting: &Setting, client: usize) -> Box<dyn ClientScript> 
 
 /// Reads the final state of the standard tables, and checks the client histories against it.
 pub(crate) fn check_clients(
-    judge: &Judge,
+    reporter: &Reporter,
     world: &mut impl Simulator,
     history: &History,
 ) -> Result<(), Violation> {
@@ -394,7 +394,7 @@ pub(crate) fn check_clients(
     for (rows, query) in last.iter_mut().zip(FINAL_READS) {
         *rows = retry(world, &[query.to_owned()])?;
     }
-    check_history(judge, history, &last)
+    check_history(reporter, history, &last)
 }
 
 /// The queries for the final state of the standard tables.
@@ -410,18 +410,22 @@ pub const FINAL_READS: [&str; 4] = [
 /// # Errors
 ///
 /// The first violation of a checker that is not muted.
-pub fn check_history(judge: &Judge, history: &History, last: &[Rows; 4]) -> Result<(), Violation> {
+pub fn check_history(
+    reporter: &Reporter,
+    history: &History,
+    last: &[Rows; 4],
+) -> Result<(), Violation> {
     let [appended, accounts, transfers, groups] = last;
-    judge.hear(serial::check(history, &lists(appended)?))?;
+    reporter.filter(serial::check(history, &lists(appended)?))?;
     let books = bank::Books {
         balances: bank_work::balances(accounts),
         transfers: transfers.iter().map(|row| id(row)).collect(),
     };
-    judge.hear(bank::check(history, &books))?;
+    reporter.filter(bank::check(history, &books))?;
     let groups = bank_work::balances(groups);
     let groups = groups.into_iter().map(|(group, count)| (group, count.unsigned_abs())).collect();
-    judge.hear(predicate::check(history, &groups))?;
-    judge.admit(history.odd_errors.is_empty(), Checker::AllowedErrors, || {
+    reporter.filter(predicate::check(history, &groups))?;
+    reporter.admit(history.odd_errors.is_empty(), Checker::AllowedErrors, || {
         format!("{:?}", history.odd_errors)
     })
 }

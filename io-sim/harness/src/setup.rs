@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
-use shardforge_io_sim::aimed::{Blow, FaultTarget};
+use shardforge_io_sim::aimed::{FaultAction, FaultTarget};
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::{Cluster, Fault, FaultClass, FaultPlan};
 
@@ -84,7 +84,13 @@ fn aim_at_first(fault: &mut Fault) -> bool {
         }
         Fault::Aimed(aimed) => {
             aimed.target = FaultTarget::Here;
-            matches!(aimed.blow, Blow::CrashBefore | Blow::Crash | Blow::Kill | Blow::Pause)
+            matches!(
+                aimed.action,
+                FaultAction::CrashBefore
+                    | FaultAction::Crash
+                    | FaultAction::Kill
+                    | FaultAction::Pause
+            )
         }
         Fault::CrashAll(_)
         | Fault::CrashLeader(..)

@@ -1,6 +1,6 @@
 //! Draws the faults of parts and the faults at marks.
 //!
-//! Each seed uses a random subset of the classes and of the blows. A fault that is always present would hide the states that
+//! Each seed uses a random subset of the classes and of the actions. A fault that is always present would hide the states that
 //! need its absence.
 //!
 //! # Source
@@ -17,7 +17,7 @@ use super::{
     AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, StoreFault, StoreHarm,
     StoreOperation,
 };
-use crate::aimed::{AimedFault, Blow, FaultTarget};
+use crate::aimed::{AimedFault, FaultAction, FaultTarget};
 use crate::disk::LogDamage;
 use crate::fault::{Fault, FaultClass, FaultPlan};
 
@@ -37,10 +37,10 @@ const STORE_ERRORS: [StoreHarm; 4] =
     [StoreHarm::Refuse, StoreHarm::Io, StoreHarm::Damage, StoreHarm::Damage];
 
 /// The only faults that lead to some recoveries, with their seconds. Random pairs would reach each in one seed of a thousand.
-const NEEDED_PAIRS: [(Mark, Blow, u64); 3] = [
-    (Mark::LogTruncated, Blow::LoseLog, 1), // the log contradicts the store
-    (Mark::FreezeProposed, Blow::StopShard, 4), // the other parent thaws
-    (Mark::SequenceReserving, Blow::StopSystemShard, 12), // the outcome stays unknown
+const NEEDED_PAIRS: [(Mark, FaultAction, u64); 3] = [
+    (Mark::LogTruncated, FaultAction::LoseLog, 1), // the log contradicts the store
+    (Mark::FreezeProposed, FaultAction::StopShard, 4), // the other parent thaws
+    (Mark::SequenceReserving, FaultAction::StopSystemShard, 12), // the outcome stays unknown
 ];
 
 /// Returns a random item of a list that is not empty.
@@ -60,9 +60,9 @@ impl FaultPlan {
     /// In some seeds, removes the faults that are drawn so far. The rest of the cluster then works while one part fails.
     pub fn calm(&mut self, seed: u64) {
         if Rng::stream(seed, "calm").chance(0.35) {
-            let latency_us = self.weather.latency_us;
+            let latency_us = self.network_faults.latency_us;
             *self = Self::none();
-            self.weather.latency_us = latency_us;
+            self.network_faults.latency_us = latency_us;
         }
     }
 
@@ -96,13 +96,13 @@ impl FaultPlan {
             self.events.push((at, Fault::Part(PartFault::Store(stall), Duration::from_secs(6))));
         }
 
-        // Aim some fixed pairs of a mark and a blow.
+        // Aim some fixed pairs of a mark and an action.
         let mut rng = Rng::stream(seed, "needed pairs");
-        for (mark, blow, seconds) in NEEDED_PAIRS.into_iter().filter(|_| rng.chance(0.3)) {
+        for (mark, action, seconds) in NEEDED_PAIRS.into_iter().filter(|_| rng.chance(0.3)) {
             let target = FaultTarget::Here;
             let delay = Duration::ZERO;
             let down = Duration::from_secs(seconds);
-            let aimed = AimedFault { mark, skipped: 0, target, blow, delay, down };
+            let aimed = AimedFault { mark, skipped: 0, target, action, delay, down };
             self.events.push((AFTERMATH, Fault::Aimed(aimed)));
         }
         self.events.sort_by_key(|(at, _)| *at);
@@ -239,41 +239,41 @@ impl Drawing<'_> {
         }
     }
 
-    /// Draws the blows that this seed uses.
-    fn blows(&mut self, resizes: bool) -> Vec<Blow> {
+    /// Draws the actions that this seed uses.
+    fn actions(&mut self, resizes: bool) -> Vec<FaultAction> {
         let rng = &mut self.rng;
-        let mut blows = vec![
-            Blow::Crash,
-            Blow::Kill,
-            Blow::Pause,
-            Blow::CrashOthers,
-            Blow::CrashAll,
-            Blow::Cut,
-            Blow::Sent(one_of(rng, &MESSAGE_HARMS)),
-            Blow::Received(one_of(rng, &MESSAGE_HARMS)),
-            Blow::StopShard,
-            Blow::MuteShard,
-            Blow::StopSystemShard,
-            Blow::Store(StoreHarm::Stall),
-            Blow::Store(one_of(rng, &STORE_ERRORS)),
-            Blow::StallLog,
-            Blow::LoseLog,
-            Blow::StallApply,
-            Blow::Purge,
-            Blow::Drain,
-            Blow::HandOver,
+        let mut actions = vec![
+            FaultAction::Crash,
+            FaultAction::Kill,
+            FaultAction::Pause,
+            FaultAction::CrashOthers,
+            FaultAction::CrashAll,
+            FaultAction::Cut,
+            FaultAction::Sent(one_of(rng, &MESSAGE_HARMS)),
+            FaultAction::Received(one_of(rng, &MESSAGE_HARMS)),
+            FaultAction::StopShard,
+            FaultAction::MuteShard,
+            FaultAction::StopSystemShard,
+            FaultAction::Store(StoreHarm::Stall),
+            FaultAction::Store(one_of(rng, &STORE_ERRORS)),
+            FaultAction::StallLog,
+            FaultAction::LoseLog,
+            FaultAction::StallApply,
+            FaultAction::Purge,
+            FaultAction::Drain,
+            FaultAction::HandOver,
         ];
-        // Only this blow separates two steps that follow each other at once.
-        blows.extend([Blow::CrashBefore; 4]);
-        blows.extend([Blow::Split, Blow::Merge].into_iter().filter(|_| resizes));
-        rng.shuffle(&mut blows);
-        blows.truncate(rng.between(1, 6) as usize);
-        blows
+        // Only this action separates two steps that follow each other at once.
+        actions.extend([FaultAction::CrashBefore; 4]);
+        actions.extend([FaultAction::Split, FaultAction::Merge].into_iter().filter(|_| resizes));
+        rng.shuffle(&mut actions);
+        actions.truncate(rng.between(1, 6) as usize);
+        actions
     }
 
     /// Aims at some marks. A mark that few runs reach is chosen more often and earlier, so all get a similar number of faults.
     fn add_marks(&mut self, resizes: bool) {
-        let blows = self.blows(resizes);
+        let actions = self.actions(resizes);
         let density = one_of(&mut self.rng, &[0.5, 1.0, 2.0]);
         for mark in Mark::ALL {
             let (chance, latest, skipped_max) = match mark.frequency() {
@@ -288,16 +288,17 @@ impl Drawing<'_> {
             let down = self.duration(0.05);
             let rng = &mut self.rng;
             let drawn = AimedFault::draw(rng, &[*mark]);
-            let blow = one_of(rng, &blows);
+            let action = one_of(rng, &actions);
             // The other shards work meanwhile, so a long stop takes little from the run.
-            let is_long = matches!(blow, Blow::StopShard | Blow::MuteShard) && rng.chance(0.3);
+            let is_long = matches!(action, FaultAction::StopShard | FaultAction::MuteShard)
+                && rng.chance(0.3);
             let down = if is_long { Duration::from_secs(one_of(rng, &LONG_S)) } else { down };
-            let is_here = blow == Blow::CrashBefore || rng.chance(0.5);
+            let is_here = action == FaultAction::CrashBefore || rng.chance(0.5);
             let aimed = AimedFault {
                 skipped: if rng.chance(0.5) { 0 } else { rng.between(0, skipped_max) },
                 target: if is_here { FaultTarget::Here } else { drawn.target },
                 delay: if rng.chance(0.5) { Duration::ZERO } else { drawn.delay },
-                blow,
+                action,
                 down,
                 ..drawn
             };

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use client::Target;
-use shardforge_harness::finding::Judge;
+use shardforge_harness::finding::Reporter;
 use shardforge_harness::optional_workloads::Setting;
 use shardforge_harness::scenario::{FINAL_READS, check_history};
 use shardforge_harness::workload::bank::{self, BankClient};
@@ -131,7 +131,7 @@ async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
             let (setting, last) =
                 round(*workload, options.elastic, &mut cluster, &target, &mut faults).await?;
             if let Err(violation) =
-                check_history(&Judge::muting([].into()), &setting.history.borrow(), &last)
+                check_history(&Reporter::muting([].into()), &setting.history.borrow(), &last)
             {
                 println!("{workload:?}: {violation}\nthe logs are in {}", directory.display());
                 return Ok(false);

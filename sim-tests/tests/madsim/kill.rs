@@ -4,7 +4,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_harness::named::{Named, Period, Trouble};
 use shardforge_harness::optional_workloads::Setting;
 use shardforge_harness::scenario::Report;
-use shardforge_io_sim::net::Weather;
+use shardforge_io_sim::net::NetworkFaults;
 
 use crate::recovery::{check, in_own_thread, seeds};
 use crate::simulator::Cluster;
@@ -13,12 +13,12 @@ use crate::simulator::Cluster;
 fn run(seed: u64, named: Named, test: &'static str) -> (Report, u64) {
     in_own_thread(move || {
         let mut cluster = Cluster::new(seed);
-        cluster.0.world.net().weather = Weather {
+        cluster.0.world.net().network_faults = NetworkFaults {
             latency_us: 1_000,
             loss: 0.01,
             duplication: 0.02,
             tail: 0.01,
-            ..Weather::default()
+            ..NetworkFaults::default()
         };
         (check(&mut cluster, &Setting::new(seed), test, &named), cluster.0.world.torn_count())
     })

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use shardforge_core::base::time::Mono;
 use shardforge_core::mark::Mark;
-use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget, SCHEMA_STEPS};
+use shardforge_io_sim::aimed::{AimedFault, FaultAction, FaultTarget, SCHEMA_STEPS};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
 
@@ -39,7 +39,7 @@ fn restarted(mark: Mark, target: FaultTarget) -> usize {
     fill(&mut world, 1, 10);
     let delay = Duration::from_micros(100);
     let down = Duration::from_millis(50);
-    let aimed = AimedFault { mark, skipped: 0, target, blow: Blow::Kill, delay, down };
+    let aimed = AimedFault { mark, skipped: 0, target, action: FaultAction::Kill, delay, down };
     let mut plan = FaultPlan::none();
     plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));
     world.schedule(&plan);

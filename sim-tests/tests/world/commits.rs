@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::mark::Mark;
-use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget};
+use shardforge_io_sim::aimed::{AimedFault, FaultAction, FaultTarget};
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::parts::{
     AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
@@ -146,13 +146,13 @@ fn a_transaction_has_one_recovery_while_another_shard_is_silent() {
     client.run(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
     world.run_for(Duration::from_secs(3));
     let mut plan = FaultPlan::none();
-    for (mark, blow, down_ms) in [
-        (Mark::PartsCommitted, Blow::CrashBefore, 50),
-        (Mark::RecoveryBegun, Blow::StopShard, 4_000),
+    for (mark, action, down_ms) in [
+        (Mark::PartsCommitted, FaultAction::CrashBefore, 50),
+        (Mark::RecoveryBegun, FaultAction::StopShard, 4_000),
     ] {
         let delay = Duration::ZERO;
         let down = Duration::from_millis(down_ms);
-        let aimed = AimedFault { mark, skipped: 0, target: FaultTarget::Here, blow, delay, down };
+        let aimed = AimedFault { mark, skipped: 0, target: FaultTarget::Here, action, delay, down };
         plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));
     }
     world.schedule(&plan);

@@ -15,7 +15,7 @@ use shardforge_core::node::effect::HaltReason;
 use shardforge_core::shard::topology::NodeState;
 use shardforge_harness::checker::converged;
 use shardforge_harness::checker::watch::Watch;
-use shardforge_harness::finding::Judge;
+use shardforge_harness::finding::Reporter;
 use shardforge_io_sim::degradation::{Damage, Degradation};
 use shardforge_io_sim::parts::{
     AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
@@ -41,7 +41,7 @@ pub(crate) fn start(nodes: u32, configure: impl FnOnce(&mut Cluster)) -> World {
     (cluster.config.log_keep_entries, cluster.config.tuning.log_flush_entries) = (50, 100);
     configure(&mut cluster);
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::recording());
-    let mut watch = Watch::new(Judge::muting(BTreeSet::new()), 0);
+    let mut watch = Watch::new(Reporter::muting(BTreeSet::new()), 0);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
     world.init();
     world

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use shardforge_harness::checker::drills;
 use shardforge_harness::checker::watch::Watch;
-use shardforge_harness::finding::Judge;
+use shardforge_harness::finding::Reporter;
 use shardforge_harness::invariants;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, World};
@@ -20,9 +20,9 @@ fn after_drills(seed: u64) -> World {
     println!("seed {seed}");
     let cluster = Cluster { real_times: true, ..Cluster::of(3) };
     let mut world = World::new(seed, &cluster, &FaultPlan::none(), Trace::default());
-    let mut watch = Watch::new(Judge::default(), 0);
+    let mut watch = Watch::new(Reporter::default(), 0);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
-    invariants::watch(&mut world, &Judge::default());
+    invariants::watch(&mut world, &Reporter::default());
     world.init();
     drills::check_old_disks(seed, &mut world).unwrap();
     world

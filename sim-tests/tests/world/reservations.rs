@@ -21,7 +21,7 @@ fn cluster(has_one_shard: bool) -> (World, NodeId, NodeId) {
         "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(1, 9), 0";
     Puppet::at(&mut world, 1).run(&mut world, tables);
     world.run_for(3 * SECOND);
-    world.net.weather.latency_us = 1_000;
+    world.net.network_faults.latency_us = 1_000;
     let leader = world.leader_of(SYSTEM_SHARD).unwrap();
     (world, leader, NodeId::machine(leader.machine_number() % 3 + 1))
 }

@@ -12,9 +12,9 @@ use super::sort::stored_run;
 use super::spill::{Partitioner, Spool, SpoolWriter, chunk_bytes};
 use crate::run::PlanState;
 use shardforge_base::error::SqlError;
+use shardforge_value::columnar::join::{JoinSpec, JoinTable, ProbeOutput};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
 
 /// Stores rows in parts whose join tables fit into memory.
 async fn stored_chunks(mut input: Pipeline, run: &PlanState) -> Result<Vec<Spool>, SqlError> {

@@ -8,9 +8,9 @@ use super::spill::{MemoryShare, Partitioner};
 use crate::operator::BoxOperator;
 use crate::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
+use shardforge_value::columnar::batch::ColumnBatch;
+use shardforge_value::columnar::keys::KeyTable;
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::batch::ColumnBatch;
-use shardforge_value::vector::keys::KeyTable;
 
 /// Returns the first row of each key, in order. The rows have `width` columns. Without `on` the key is the whole row.
 pub(in super::super) fn distinct_rows(

@@ -26,9 +26,9 @@ use shardforge_kv::txn::fragment::{FetchedPages, PageFetch};
 use shardforge_kv::{knob, mark};
 use shardforge_planner::plan::TableScan;
 use shardforge_sql::context::services::Services;
-use shardforge_value::vector::batch::{ColumnBatch, VECTOR_ROWS};
-use shardforge_value::vector::fragment::Stage;
-use shardforge_value::vector::wire::{from_wire, to_wire};
+use shardforge_value::columnar::batch::{ColumnBatch, VECTOR_ROWS};
+use shardforge_value::columnar::fragment::Stage;
+use shardforge_value::columnar::wire::{from_wire, to_wire};
 
 /// The assumed size of a value in the column cache.
 const CACHED_VALUE_BYTES: usize = 4;

@@ -20,10 +20,10 @@ use crate::project::projection;
 use crate::run::{Pending, PlanState};
 use shardforge_planner::plan::{Aggregate, SortKey};
 use shardforge_value::aggregate::AggregateCall;
+use shardforge_value::columnar::batch::{ColumnBatch, VECTOR_ROWS};
+use shardforge_value::columnar::fragment::Stage;
+use shardforge_value::columnar::group::{BatchAggregate, GroupTable, RefusedRows};
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::batch::{ColumnBatch, VECTOR_ROWS};
-use shardforge_value::vector::fragment::Stage;
-use shardforge_value::vector::group::{BatchAggregate, GroupTable, RefusedRows};
 
 /// Describes a GROUP BY.
 #[derive(Clone, Copy, Default)]

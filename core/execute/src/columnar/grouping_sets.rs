@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use super::pipeline::{BatchSource, Pipeline};
 use super::spill::{KeptBatch, Spool};
 use crate::run::{Pending, PlanState};
+use shardforge_value::columnar::batch::{BatchColumn, ColumnBatch};
+use shardforge_value::columnar::column::Vector;
 use shardforge_value::datum::Datum;
-use shardforge_value::vector::batch::{BatchColumn, ColumnBatch};
-use shardforge_value::vector::column::Vector;
 
 /// Batches that one call returns.
 const REPEATED_BATCHES_MAX: usize = 32;

@@ -18,10 +18,10 @@ use crate::project::selection;
 use crate::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinMethod, JoinType};
+use shardforge_value::columnar::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
+use shardforge_value::columnar::fragment::Stage;
+use shardforge_value::columnar::join::{JoinSpec, JoinTable, ProbeOutput};
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
-use shardforge_value::vector::fragment::Stage;
-use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
 
 /// A part that is still too large after so many divisions consists of few keys.
 const LEVELS_MAX: u32 = 3;

@@ -6,10 +6,10 @@
 use crate::run::{BATCH_BYTES_MAX, Pending, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
+use shardforge_value::columnar::batch::{BatchBuilder, ColumnBatch};
+use shardforge_value::columnar::column::Vector;
+use shardforge_value::columnar::fragment::{Interruption, StageRunner};
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch};
-use shardforge_value::vector::column::Vector;
-use shardforge_value::vector::fragment::{Interruption, StageRunner};
 
 /// The size from which on a job runs on a worker, in bytes.
 const LARGE_BYTES: usize = 256 << 10;

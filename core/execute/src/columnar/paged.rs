@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use super::spill::{KeptBatch, MemoryShare, SpoolWriter, piece_bytes};
 use crate::run::{BATCH_ROWS, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
+use shardforge_value::columnar::batch::ColumnBatch;
 use shardforge_value::datum::Row;
-use shardforge_value::vector::batch::ColumnBatch;
 
 /// Full pages that are kept as rows.
 const LOADED_PAGES_MAX: usize = 32;

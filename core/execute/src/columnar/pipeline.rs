@@ -12,11 +12,11 @@ use crate::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_base::{budget, stack};
 use shardforge_sql::context::wire::moment_micros;
+use shardforge_value::columnar::batch::ColumnBatch;
+use shardforge_value::columnar::fragment::{Fragment, Morsel, Stage};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::datetime::Zone;
-use shardforge_value::vector::batch::ColumnBatch;
-use shardforge_value::vector::fragment::{Fragment, Morsel, Stage};
 
 /// Batches in one job.
 const MORSEL_BATCHES_MAX: usize = 32;

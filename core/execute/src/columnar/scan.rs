@@ -34,9 +34,9 @@ use shardforge_sql::context::services::Services;
 use shardforge_sql::store::table_access::{TableAccess, corrupted};
 use shardforge_value::codec::RowDecoder;
 use shardforge_value::codec::has_references;
+use shardforge_value::columnar::batch::{BatchColumn, ColumnBatch};
+use shardforge_value::columnar::packed::PackedVector;
 use shardforge_value::types::DataType;
-use shardforge_value::vector::batch::{BatchColumn, ColumnBatch};
-use shardforge_value::vector::packed::PackedVector;
 
 /// Cached blocks that one call returns.
 pub(super) const CACHED_BLOCKS_MAX: usize = 32;

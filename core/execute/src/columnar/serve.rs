@@ -22,10 +22,10 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::heap::HeapLimit;
 use shardforge_sql::context::reader::ReadContext;
 use shardforge_sql::context::services::Services;
-use shardforge_value::vector::batch::ColumnBatch;
-use shardforge_value::vector::fragment::{Fragment, Morsel, Stage};
-use shardforge_value::vector::remote::CombinedOutput;
-use shardforge_value::vector::wire::from_wire;
+use shardforge_value::columnar::batch::ColumnBatch;
+use shardforge_value::columnar::fragment::{Fragment, Morsel, Stage};
+use shardforge_value::columnar::remote::CombinedOutput;
+use shardforge_value::columnar::wire::from_wire;
 
 /// The content of [`FragmentBody::plan`].
 #[derive(Serialize, Deserialize)]

@@ -9,10 +9,10 @@ use crate::operator::BoxOperator;
 use crate::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::SortKey;
+use shardforge_value::columnar::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
+use shardforge_value::columnar::fragment::Stage;
+use shardforge_value::columnar::sort::{RunMerger, SortColumn, sort_batch};
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
-use shardforge_value::vector::fragment::Stage;
-use shardforge_value::vector::sort::{RunMerger, SortColumn, sort_batch};
 
 /// Limits of a run, so that sorting it does not occupy a worker for long: its rows to those of a large job, and its bytes.
 const RUN_FACTOR: usize = 128;

@@ -19,9 +19,9 @@ use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_planner::plan::SortKey;
 use shardforge_value::aggregate::Accumulator;
+use shardforge_value::columnar::group::BatchAggregate;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
-use shardforge_value::vector::group::BatchAggregate;
 
 /// The size after which a batch of arguments or results ends, in bytes.
 const FEW_ROWS_BYTES: usize = 1 << 20;

@@ -16,11 +16,11 @@ use shardforge_base::limit;
 use shardforge_kv::storage::compute::WorkerRequest;
 use shardforge_kv::storage::port::StorageError;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::columnar::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
+use shardforge_value::columnar::column::Vector;
+use shardforge_value::columnar::keys::{PARTITIONS, partition_batch};
 use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
-use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
-use shardforge_value::vector::column::Vector;
-use shardforge_value::vector::keys::{PARTITIONS, partition_batch};
 
 /// The share of its query's budget that an operator may always use.
 const GUARANTEED_SHARE: usize = 32;

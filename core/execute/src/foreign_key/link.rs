@@ -31,7 +31,7 @@ use shardforge_value::collation::sort_key;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::cast;
 use shardforge_value::types::DataType;
-use shardforge_value::types::bounds::Allowance;
+use shardforge_value::types::bounds::WorkBudget;
 use shardforge_value::types::numeric::Numeric;
 
 /// A foreign key with both of its tables.
@@ -93,7 +93,7 @@ fn equal_value(value: &Datum, ty: &DataType) -> Option<Datum> {
 /// Returns the sort key of a value if there is a rule, and otherwise the value.
 fn folded(value: Datum, rule: Option<&String>) -> Result<Datum, SqlError> {
     match rule {
-        Some(rule) => sort_key(&value, &Datum::text(rule), &Allowance::begin()),
+        Some(rule) => sort_key(&value, &Datum::text(rule), &WorkBudget::begin()),
         None => Ok(value),
     }
 }

@@ -15,7 +15,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::services::Services;
 use shardforge_sql::store::publish;

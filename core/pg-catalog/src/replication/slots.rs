@@ -23,7 +23,7 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, LockWait, TxnOptions};
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::activity::SessionView;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::services::Services;
@@ -75,7 +75,7 @@ impl ReplicationSlot {
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ReplicationSlots(pub BTreeMap<String, ReplicationSlot>);
 
-impl Described for ReplicationSlots {
+impl Descriptor for ReplicationSlots {
     const TABLE: SystemTable = SystemTable::Slots;
     const FORMAT: Format = shardforge_base::format::SLOTS;
     shardforge_planner::named_codec!();

@@ -18,11 +18,9 @@ impl Binder<'_> {
         &self,
         table: &Rc<TableDescriptor>,
     ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
-        let Some(scope) = self
-            .names
-            .scope()
-            .filter(|scope| self.is_statement && scope.catalog.heirs(table.oid).next().is_some())
-        else {
+        let Some(scope) = self.names.scope().filter(|scope| {
+            self.is_statement && scope.catalog.child_tables(table.oid).next().is_some()
+        }) else {
             return Ok(None);
         };
         let members = Vec::from_iter(

@@ -1,4 +1,4 @@
-//! Converts the row of a partition or an heir to the row type of a table above it. The cast is implicit, as in PostgreSQL.
+//! Converts the row of a partition or a child table to the row type of a table above it. The cast is implicit, as in PostgreSQL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

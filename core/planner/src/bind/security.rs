@@ -53,7 +53,13 @@ impl Binder<'_> {
     /// Requires EXECUTE on a built-in function whose privileges were changed. One that is restricted by default checks each call itself.
     pub(super) fn require_function(&self, oid: u32) -> Result<(), SqlError> {
         let is_protected = |scope: CatalogScope<'_>| {
-            scope.catalog.present().security.protections.get(&(scope.database, oid, None)).is_some()
+            scope
+                .catalog
+                .present()
+                .security
+                .access_controls
+                .get(&(scope.database, oid, None))
+                .is_some()
         };
         if self.names.scope().is_some_and(is_protected) {
             self.names.use_function(oid)
@@ -203,9 +209,9 @@ impl Binder<'_> {
         if !catalog
             .present()
             .security
-            .protections
+            .access_controls
             .get(&(database, table, None))
-            .is_some_and(|protection| protection.row_security)
+            .is_some_and(|access_control| access_control.row_security)
         {
             return Ok(Vec::new());
         }

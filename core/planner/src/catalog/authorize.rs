@@ -145,22 +145,22 @@ impl<'a> Authority<'a> {
         pick: fn(&AclItem) -> Rights,
     ) -> bool {
         let roles = self.roles(Reach::Privileges);
-        let protection = self.security().protections.get(&object.of);
+        let access_control = self.security().access_controls.get(&object.of);
         let (wanted, mut items) = match operation {
             Operation::Own => return roles.contains(&object.owner),
             Operation::Whole(wanted) => (wanted, Vec::new()),
-            Operation::Column(wanted, column) => (wanted, object.list(protection, column)),
+            Operation::Column(wanted, column) => (wanted, object.list(access_control, column)),
             Operation::AnyColumn(wanted) => (
                 wanted,
-                protection
+                access_control
                     .iter()
-                    .flat_map(|protection| protection.lists.values())
+                    .flat_map(|access_control| access_control.lists.values())
                     .flatten()
                     .copied()
                     .collect(),
             ),
         };
-        items.extend(object.list(protection, 0));
+        items.extend(object.list(access_control, 0));
         let (read, write) = match object.kind {
             SecuredKind::Table | SecuredKind::Sequence => {
                 (privilege::SELECT, privilege::INSERT | privilege::UPDATE | privilege::DELETE)
@@ -246,22 +246,22 @@ impl<'a> Authority<'a> {
 
     /// The policies of a table for this role. Nothing if row-level security does not apply to it.
     pub fn policies(self, table: u32) -> Option<Vec<&'a RowPolicy>> {
-        let protection = self
+        let access_control = self
             .security()
-            .protections
+            .access_controls
             .get(&(self.database, table, None))
-            .filter(|protection| protection.row_security)?;
+            .filter(|access_control| access_control.row_security)?;
         // `authorize` would compare the policies of an earlier state, and so call this function again.
         let object = self.catalog.present().secured(self.database, table);
         let owns = |object: Secured| self.holds(Operation::Own, &object, |item| item.rights);
         if self.has(|role| role.options.bypasses_policies)
-            || !protection.is_forced && object.is_some_and(owns)
+            || !access_control.is_forced && object.is_some_and(owns)
         {
             return None;
         }
         let roles = self.roles(Reach::Privileges);
         Some(
-            protection
+            access_control
                 .policies
                 .iter()
                 .filter(|policy| policy.roles.iter().any(|role| roles.contains(role)))

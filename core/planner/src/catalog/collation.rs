@@ -16,7 +16,7 @@ use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{ObjectName, RoutineKind};
 use shardforge_value::collation::{COLLATOR_VERSION, sort_key, string_rule};
 use shardforge_value::datum::Datum;
-use shardforge_value::types::bounds::Allowance;
+use shardforge_value::types::bounds::WorkBudget;
 
 /// The collation of a value. `None` stands for the default, and for a type without collations.
 pub type Collation = Option<Arc<Derivation>>;
@@ -160,7 +160,7 @@ impl IndexDescriptor {
     pub fn collate(&self, values: &mut [Datum]) -> Result<(), SqlError> {
         self.check_collation()?;
         for (at, rule) in self.options.collation.rules.range(..values.len()) {
-            values[*at] = sort_key(&values[*at], &Datum::text(rule), &Allowance::begin())?;
+            values[*at] = sort_key(&values[*at], &Datum::text(rule), &WorkBudget::begin())?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use shardforge_base::id::IndexId;
 use shardforge_base::time::Wall;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{FunctionId, candidates};
-use shardforge_value::terms::TermKind;
+use shardforge_value::inverted::TermKind;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::member_oid;
 use shardforge_value::types::type_table::oid;

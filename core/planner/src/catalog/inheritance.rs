@@ -136,18 +136,18 @@ impl TableDescriptor {
 
 impl Catalog {
     /// Returns the OIDs of the tables that name a table in INHERITS.
-    pub fn heirs(&self, oid: u32) -> impl Iterator<Item = u32> {
+    pub fn child_tables(&self, oid: u32) -> impl Iterator<Item = u32> {
         let holder = if self.present.is_some() { self.holder_of(oid) } else { self };
-        let links = holder.heirs.after(move |link| link.0 < oid);
+        let links = holder.child_tables.after(move |link| link.0 < oid);
         links.map_while(move |((parent, child), ())| (*parent == oid).then_some(*child))
     }
 
-    /// Returns the OIDs of its partitions or heirs.
+    /// Returns the OIDs of its partitions or child tables.
     pub fn children(&self, table: &TableDescriptor) -> Vec<u32> {
-        table.part_oids().chain(self.heirs(table.oid)).collect()
+        table.part_oids().chain(self.child_tables(table.oid)).collect()
     }
 
-    /// Returns the tables of which a table is a partition or an heir.
+    /// Returns the tables of which a table is a partition or a child table.
     pub fn parents<'a>(
         &'a self,
         table: &'a TableDescriptor,

@@ -11,9 +11,9 @@ use bytes::Bytes;
 
 use super::descriptor::FIRST_USER_OID;
 use super::objects::CommentDescriptor;
-use super::security::Protection;
+use super::security::AccessControl;
 use super::snapshot::{Catalog, Relation};
-use super::system_table::{Described, SystemTable};
+use super::system_table::{Descriptor, SystemTable};
 use fields::HasOids;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
@@ -51,7 +51,7 @@ pub trait TemplateObject {
     fn copy(&self, map: &mut Renumbering<'_>) -> (SystemTable, Key, Bytes);
 }
 
-impl<D: Described + HasOids> TemplateObject for D {
+impl<D: Descriptor + HasOids> TemplateObject for D {
     fn define(&self, map: &mut Renumbering<'_>) {
         self.clone().renumber(map);
     }
@@ -89,7 +89,7 @@ fn listed<'a, D: TemplateObject + 'a>(
 impl<'a> Renumbering<'a> {
     /// The system tables with objects to copy. A row that only describes an object follows that object.
     pub fn tables() -> impl Iterator<Item = SystemTable> {
-        let last = [SystemTable::Protections, SystemTable::Comments, SystemTable::Lineage];
+        let last = [SystemTable::AccessControls, SystemTable::Comments, SystemTable::Lineage];
         super::system_table::TABLES
             .into_iter()
             .filter(move |table| !last.contains(table))
@@ -143,9 +143,9 @@ impl<'a> Renumbering<'a> {
                     .filter_map(|oid| catalog.sequence_by_oid(oid));
                 listed(all.map(|sequence| &**sequence), |sequence| lasts(&sequence.schema))
             }
-            SystemTable::Protections => {
-                listed(catalog.security.protections.values(), |protection| {
-                    self.has_protection(protection)
+            SystemTable::AccessControls => {
+                listed(catalog.security.access_controls.values(), |access_control| {
+                    self.has_access_control(access_control)
                 })
             }
             SystemTable::Comments => {
@@ -177,8 +177,8 @@ impl<'a> Renumbering<'a> {
     }
 
     /// As in PostgreSQL, the privileges on the database itself are not copied.
-    fn has_protection(&self, protection: &Protection) -> bool {
-        let (database, object, defaults) = protection.of;
+    fn has_access_control(&self, access_control: &AccessControl) -> bool {
+        let (database, object, defaults) = access_control.of;
         let object = defaults.map_or(object, |(schema, _)| schema);
         database == self.databases.0
             && object != database

@@ -4,7 +4,7 @@ use super::objects::TypeRules;
 use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
 use super::stored::{Resolutions, StoredSql};
-use super::system_table::{Described, SystemTable};
+use super::system_table::{Descriptor, SystemTable};
 use shardforge_base::codec::is_default;
 use shardforge_base::format;
 use shardforge_base::format::Format;
@@ -164,7 +164,7 @@ impl RoutineDescriptor {
     }
 }
 
-impl Described for RoutineDescriptor {
+impl Descriptor for RoutineDescriptor {
     const TABLE: SystemTable = SystemTable::Routines;
     const FORMAT: Format = format::ROUTINE;
     crate::named_codec!();

@@ -7,7 +7,7 @@ use super::descriptor::FIRST_USER_OID;
 use super::lookup::CatalogScope;
 use super::objects::ViewDescriptor;
 use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
-use super::system_table::{Described, SystemTable};
+use super::system_table::{Descriptor, SystemTable};
 use shardforge_base::auth::principal::{Principal, RoleGrant, SUPERUSER_OID};
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
@@ -55,14 +55,14 @@ const RESTRICTED_FUNCTIONS: [(&str, u32); 9] = [
 ];
 
 /// The database, the object, and for default privileges of a role their schema (zero for all) and kind.
-pub type ProtectionKey = (u32, u32, Option<(u32, SecuredKind)>);
+pub type AccessControlKey = (u32, u32, Option<(u32, SecuredKind)>);
 
 /// The privileges and policies of one object. Objects without changes have none.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Protection {
+pub struct AccessControl {
     /// What it protects.
-    pub of: ProtectionKey,
+    pub of: AccessControlKey,
     /// The lists by `attnum`. Zero is the whole object.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lists: BTreeMap<i16, Vec<AclItem>>,
@@ -119,8 +119,8 @@ impl RowPolicy {
     }
 }
 
-impl Described for Protection {
-    const TABLE: SystemTable = SystemTable::Protections;
+impl Descriptor for AccessControl {
+    const TABLE: SystemTable = SystemTable::AccessControls;
     const FORMAT: Format = format::PROTECTION;
     crate::named_codec!();
 
@@ -135,7 +135,7 @@ impl Described for Protection {
 #[derive(Clone, Debug)]
 pub struct SecurityCatalog {
     pub roles: SharedMap<u32, Rc<Principal>>,
-    pub protections: SharedMap<ProtectionKey, Protection>,
+    pub access_controls: SharedMap<AccessControlKey, AccessControl>,
 }
 
 impl Default for SecurityCatalog {
@@ -157,16 +157,16 @@ impl Default for SecurityCatalog {
         });
         let mut roles = SharedMap::default();
         predefined.for_each(|role| roles.set(role.oid, Some(Rc::new(role))));
-        Self { roles, protections: SharedMap::default() }
+        Self { roles, access_controls: SharedMap::default() }
     }
 }
 
 impl SecurityCatalog {
     /// The condition of a policy, by the number of its view.
     pub fn condition(&self, oid: u32) -> Option<&ViewDescriptor> {
-        self.protections
+        self.access_controls
             .values()
-            .flat_map(|protection| &protection.policies)
+            .flat_map(|access_control| &access_control.policies)
             .flat_map(RowPolicy::views)
             .find(|view| view.oid == oid)
     }
@@ -174,7 +174,7 @@ impl SecurityCatalog {
 
 /// An object that has an owner.
 pub struct Secured {
-    pub of: ProtectionKey,
+    pub of: AccessControlKey,
     pub kind: SecuredKind,
     pub word: &'static str,
     pub name: String,
@@ -257,7 +257,7 @@ impl Catalog {
 
     /// The list of an object or of one of its columns.
     pub fn acl(&self, object: &Secured, column: i16) -> Vec<AclItem> {
-        object.list(self.security.protections.get(&object.of), column)
+        object.list(self.security.access_controls.get(&object.of), column)
     }
 }
 
@@ -273,8 +273,8 @@ impl Secured {
     }
 
     /// The stored list, or the default.
-    pub fn list(&self, protection: Option<&Protection>, column: i16) -> Vec<AclItem> {
-        match protection.and_then(|protection| protection.lists.get(&column)) {
+    pub fn list(&self, access_control: Option<&AccessControl>, column: i16) -> Vec<AclItem> {
+        match access_control.and_then(|access_control| access_control.lists.get(&column)) {
             Some(list) => privilege::merged(list.iter().map(|item| AclItem {
                 grantee: self.stored(item.grantee),
                 grantor: self.stored(item.grantor),

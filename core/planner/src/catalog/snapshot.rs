@@ -142,7 +142,7 @@ pub struct Catalog {
     /// Foreign keys by the number of the referenced table.
     pub(super) references: SharedMap<u32, Rc<[Reference]>>,
     /// The OID of each parent by INHERITS, with that of its child.
-    pub(super) heirs: SharedMap<(u32, u32), ()>,
+    pub(super) child_tables: SharedMap<(u32, u32), ()>,
     pub(super) routines: SharedMap<u32, Rc<RoutineDescriptor>>,
     /// The OIDs of the routines that are operators or casts.
     pub(super) operators: SharedMap<u32, u32>,

@@ -10,7 +10,7 @@ use super::counters::{ChangeCounters, RowCounts, ScanCounters};
 use super::descriptor::ColumnDescriptor;
 use super::snapshot::Catalog;
 use super::stored::StoredSql;
-use super::system_table::{Described, SystemTable};
+use super::system_table::{Descriptor, SystemTable};
 use shardforge_base::codec::is_default;
 use shardforge_base::format;
 use shardforge_base::format::Format;
@@ -97,7 +97,7 @@ impl TableStatistics {
     }
 }
 
-impl Described for TableStatistics {
+impl Descriptor for TableStatistics {
     const TABLE: SystemTable = SystemTable::Statistics;
     const FORMAT: Format = format::STATISTICS;
     crate::named_codec!();

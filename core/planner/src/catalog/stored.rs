@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptor::{FIRST_USER_OID, TableDescriptor};
 use super::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
 use super::routine::RoutineDescriptor;
-use super::security::Protection;
+use super::security::AccessControl;
 use shardforge_base::codec::Reader;
 use shardforge_base::codec::is_default;
 use shardforge_base::identifier::quote_ident;
@@ -221,7 +221,7 @@ impl HasStoredSql for RoutineDescriptor {
     }
 }
 
-impl HasStoredSql for Protection {
+impl HasStoredSql for AccessControl {
     fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
         let policies = self.policies.iter_mut();
         let conditions =

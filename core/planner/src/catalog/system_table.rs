@@ -52,7 +52,7 @@ pub enum SystemTable {
     /// Defaults of settings, by role, database and name.
     DefaultSettings = 15,
     /// Privileges and policies.
-    Protections = 16,
+    AccessControls = 16,
     /// Statistics of tables, by OID. They do not belong to a version of the catalog.
     Statistics = 17,
     /// [`TableLineage`] by OID.
@@ -67,7 +67,7 @@ pub enum SystemTable {
 pub const TABLES: [SystemTable; 13] = [
     SystemTable::Databases,
     SystemTable::Principals,
-    SystemTable::Protections,
+    SystemTable::AccessControls,
     SystemTable::Schemas,
     SystemTable::Types,
     SystemTable::Tables,
@@ -136,7 +136,7 @@ pub fn schema_key(database: u32, name: &str) -> Key {
 }
 
 /// A descriptor that is stored as a row of a system table: a version byte, and MessagePack with the names of its fields.
-pub trait Described: Clone {
+pub trait Descriptor: Clone {
     /// The system table that contains it.
     const TABLE: SystemTable;
     /// The format of its row.
@@ -155,7 +155,7 @@ pub trait Described: Clone {
     fn decode(row: &[u8]) -> Result<Self, CodecError>;
 }
 
-/// Implements [`Described::encode`] and [`Described::decode`]. Each crate that calls a provided method would compile it again.
+/// Implements [`Descriptor::encode`] and [`Descriptor::decode`]. Each crate that calls a provided method would compile it again.
 #[macro_export]
 macro_rules! named_codec {
     () => {
@@ -180,7 +180,7 @@ impl Catalog {
     }
 }
 
-impl Described for DatabaseDescriptor {
+impl Descriptor for DatabaseDescriptor {
     const TABLE: SystemTable = SystemTable::Databases;
     const FORMAT: Format = format::DATABASE;
     named_codec!();
@@ -190,7 +190,7 @@ impl Described for DatabaseDescriptor {
     }
 }
 
-impl Described for TableDescriptor {
+impl Descriptor for TableDescriptor {
     const TABLE: SystemTable = SystemTable::Tables;
     const FORMAT: Format = format::TABLE;
 
@@ -215,7 +215,7 @@ impl Described for TableDescriptor {
     }
 }
 
-impl Described for SequenceDescriptor {
+impl Descriptor for SequenceDescriptor {
     const TABLE: SystemTable = SystemTable::Sequences;
     const FORMAT: Format = format::SEQUENCE;
     named_codec!();
@@ -225,7 +225,7 @@ impl Described for SequenceDescriptor {
     }
 }
 
-impl Described for SchemaDescriptor {
+impl Descriptor for SchemaDescriptor {
     const TABLE: SystemTable = SystemTable::Schemas;
     const FORMAT: Format = format::SCHEMA;
     named_codec!();
@@ -235,7 +235,7 @@ impl Described for SchemaDescriptor {
     }
 }
 
-impl Described for TypeDescriptor {
+impl Descriptor for TypeDescriptor {
     const TABLE: SystemTable = SystemTable::Types;
     const FORMAT: Format = format::TYPE;
     named_codec!();
@@ -246,7 +246,7 @@ impl Described for TypeDescriptor {
     }
 }
 
-impl Described for DefaultSetting {
+impl Descriptor for DefaultSetting {
     const TABLE: SystemTable = SystemTable::DefaultSettings;
     const FORMAT: Format = format::DEFAULT_SETTING;
     named_codec!();
@@ -257,7 +257,7 @@ impl Described for DefaultSetting {
     }
 }
 
-impl Described for TableLineage {
+impl Descriptor for TableLineage {
     const TABLE: SystemTable = SystemTable::Lineage;
     const FORMAT: Format = format::LINEAGE;
     named_codec!();
@@ -267,7 +267,7 @@ impl Described for TableLineage {
     }
 }
 
-impl Described for ViewDescriptor {
+impl Descriptor for ViewDescriptor {
     const TABLE: SystemTable = SystemTable::Views;
     const FORMAT: Format = format::VIEW;
     named_codec!();
@@ -277,7 +277,7 @@ impl Described for ViewDescriptor {
     }
 }
 
-impl Described for CommentDescriptor {
+impl Descriptor for CommentDescriptor {
     const TABLE: SystemTable = SystemTable::Comments;
     const FORMAT: Format = format::COMMENT;
     named_codec!();
@@ -288,7 +288,7 @@ impl Described for CommentDescriptor {
     }
 }
 
-impl Described for ExtensionDescriptor {
+impl Descriptor for ExtensionDescriptor {
     const TABLE: SystemTable = SystemTable::Extensions;
     const FORMAT: Format = format::EXTENSION;
     named_codec!();
@@ -298,7 +298,7 @@ impl Described for ExtensionDescriptor {
     }
 }
 
-impl Described for Principal {
+impl Descriptor for Principal {
     const TABLE: SystemTable = SystemTable::Principals;
     const FORMAT: Format = format::ROLE;
     named_codec!();

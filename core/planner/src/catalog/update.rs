@@ -15,9 +15,9 @@ use super::objects::{
     TableLineage, TypeDescriptor, TypeShape, ViewDescriptor,
 };
 use super::routine::RoutineDescriptor;
-use super::security::Protection;
+use super::security::AccessControl;
 use super::snapshot::{Catalog, Relation, UserType};
-use super::system_table::{Described, SystemTable, TABLES};
+use super::system_table::{Descriptor, SystemTable, TABLES};
 use super::usage::RowCharge;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::codec::CodecError;
@@ -145,7 +145,7 @@ impl Catalog {
                 charge
             }
             SystemTable::Tables => {
-                let table = self.complete_table(Described::decode(row)?, &mut links);
+                let table = self.complete_table(Descriptor::decode(row)?, &mut links);
                 let constraints = table.checks.len() + table.foreign_keys.len();
                 let parts =
                     table.columns.len() + table.indexes.len() + table.triggers.len() + constraints;
@@ -222,13 +222,13 @@ impl Catalog {
                     .roles
                     .set(principal.oid, is_added.then(|| Rc::new(principal)));
             }
-            SystemTable::Protections => {
-                let protection = Protection::decode(row)?;
-                let (database, object, _) = protection.of;
+            SystemTable::AccessControls => {
+                let access_control = AccessControl::decode(row)?;
+                let (database, object, _) = access_control.of;
                 charge = RowCharge::to(if object < FIRST_USER_OID { database } else { object });
                 Rc::make_mut(&mut self.security)
-                    .protections
-                    .set(protection.of, is_added.then_some(protection));
+                    .access_controls
+                    .set(access_control.of, is_added.then_some(access_control));
             }
             SystemTable::Schemas => {
                 let schema = SchemaDescriptor::decode(row)?;
@@ -372,7 +372,7 @@ impl Catalog {
     fn set_table(&mut self, table: &Rc<TableDescriptor>, is_added: bool, links: &mut RowLinks) {
         links.defines.push(table.oid);
         for parent in &table.inheritance.parents {
-            self.heirs.set((*parent, table.oid), is_added.then_some(()));
+            self.child_tables.set((*parent, table.oid), is_added.then_some(()));
         }
         for at in 0..table.indexes.len() {
             self.set_relation(Relation::Index(Rc::clone(table), at), is_added);

@@ -52,7 +52,7 @@ pub fn usable_path(path: &Rc<[String]>, authority: Authority<'_>) -> Rc<[String]
         is_temporary(name)
             || authority.catalog.present().schema(authority.database, name).is_none_or(|schema| {
                 // Every role may use a built-in schema until its privileges change.
-                let stored = authority.catalog.present().security.protections.get(&(
+                let stored = authority.catalog.present().security.access_controls.get(&(
                     schema.database,
                     schema.oid,
                     None,

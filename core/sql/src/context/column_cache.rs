@@ -15,7 +15,7 @@ use shardforge_base::id::TableId;
 use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
-use shardforge_value::vector::packed::PackedVector;
+use shardforge_value::columnar::packed::PackedVector;
 
 /// The rows of a span in columns.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use shardforge_kv::txn::types::{CommandNumber, Found, Isolation, Locking, TxnOpt
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::objects::CommentDescriptor;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 
 /// The work for one page, in rows.
 const PAGE_ROWS: usize = 4;

@@ -19,7 +19,7 @@ use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::storage::compute::WorkerRequest;
 use shardforge_kv::storage::port::StorageError;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_value::vector::batch::VECTOR_ROWS;
+use shardforge_value::columnar::batch::VECTOR_ROWS;
 
 /// The source of a value that ALTER SYSTEM has set.
 pub const OVERRIDDEN: &str = "ALTER SYSTEM";

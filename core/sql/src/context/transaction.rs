@@ -27,7 +27,7 @@ use shardforge_planner::catalog::descriptor::{
     DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 
 mod authority;
 mod publications;

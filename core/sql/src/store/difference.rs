@@ -15,7 +15,7 @@ use shardforge_base::key::Key;
 use shardforge_kv::txn::edits::RowEdit;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
-use shardforge_planner::catalog::security::{Protection, Secured};
+use shardforge_planner::catalog::security::{AccessControl, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// The old and the new definition of each object that a statement has written.
@@ -59,11 +59,11 @@ impl Difference {
         names: &'a ItemNames<'a>,
     ) -> impl Iterator<Item = AuditRecord> + 'a {
         self.0.values().flat_map(move |sides| {
-            let protections = sides.each_ref().map(|side| match side {
-                Some(Definition::Protection(protection)) => Some(protection),
+            let access_controls = sides.each_ref().map(|side| match side {
+                Some(Definition::AccessControl(access_control)) => Some(access_control),
                 _ => None, // no other row has privileges
             });
-            changes(sides, names).into_iter().chain(grants(protections, names))
+            changes(sides, names).into_iter().chain(grants(access_controls, names))
         })
     }
 }
@@ -114,7 +114,7 @@ fn changes(sides: &[Option<Definition>; 2], names: &ItemNames<'_>) -> Vec<AuditR
 
 /// Compares the lists of privileges of one object. Returns nothing if the object was dropped.
 fn grants<'a>(
-    sides: [Option<&'a Protection>; 2],
+    sides: [Option<&'a AccessControl>; 2],
     names: &'a ItemNames<'a>,
 ) -> impl Iterator<Item = AuditRecord> + 'a {
     let found = sides.iter().flatten().next().and_then(|any| names.protected(any.of));

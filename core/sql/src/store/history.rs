@@ -28,7 +28,7 @@ use shardforge_planner::catalog::descriptor::{
     ColumnDescriptor, DatabaseDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 
 /// The ids of a table and an index, with which their keys begin.
 type Place = [u8; 8];
@@ -38,7 +38,7 @@ fn place(table: TableId, index: IndexId) -> Place {
 }
 
 /// Decodes a version of a descriptor. Returns `None` for a tombstone.
-fn described<D: Described>(value: &[u8]) -> Result<Option<D>, CodecError> {
+fn described<D: Descriptor>(value: &[u8]) -> Result<Option<D>, CodecError> {
     let (header, row) = version::split(value)?;
     (!header.tombstone).then(|| D::decode(row)).transpose()
 }

@@ -25,9 +25,9 @@ use shardforge_planner::catalog::objects::{
     ViewDescriptor,
 };
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::security::{Protection, ProtectionKey, Secured};
+use shardforge_planner::catalog::security::{AccessControl, AccessControlKey, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 
 /// `pg_constraint` and `pg_trigger`, as classes of comments.
 const PARTS_OF_TABLES: [u32; 2] = [2606, 2620];
@@ -45,7 +45,7 @@ pub(super) enum Definition {
     Sequence(SequenceDescriptor),
     Comment(CommentDescriptor),
     Setting(DefaultSetting),
-    Protection(Protection),
+    AccessControl(AccessControl),
 }
 
 /// An object, or a part of one.
@@ -105,7 +105,7 @@ impl Item {
 impl Definition {
     /// Decodes a row. Returns `None` for the system tables that define nothing, such as the values of sequences.
     pub(super) fn decode(table: TableId, row: &[u8]) -> Option<Result<Self, CodecError>> {
-        fn of<D: Described>(
+        fn of<D: Descriptor>(
             stored: (TableId, &[u8]),
             wrap: fn(D) -> Definition,
         ) -> Option<Result<Definition, CodecError>> {
@@ -124,7 +124,7 @@ impl Definition {
             .or_else(|| of(row, Self::Sequence))
             .or_else(|| of(row, Self::Comment))
             .or_else(|| of(row, Self::Setting))
-            .or_else(|| of(row, Self::Protection))
+            .or_else(|| of(row, Self::AccessControl))
     }
 
     /// False for the row that marks a built-in schema as dropped.
@@ -141,14 +141,14 @@ impl Definition {
             Self::Type(descriptor) => [descriptor.database, descriptor.definition.oid],
             Self::Routine(routine) => [routine.database, routine.oid],
             Self::Extension(_) | Self::Table(_) | Self::View(_) | Self::Sequence(_) => return None,
-            Self::Comment(_) | Self::Setting(_) | Self::Protection(_) => return None,
+            Self::Comment(_) | Self::Setting(_) | Self::AccessControl(_) => return None,
         };
         Some(Key::from(numbers.map(u32::to_be_bytes).concat()))
     }
 
     /// Whether it refers to objects that the same statement may have created or dropped.
     pub(super) fn is_attached(&self) -> bool {
-        matches!(self, Self::Role(_) | Self::Comment(_) | Self::Setting(_) | Self::Protection(_))
+        matches!(self, Self::Role(_) | Self::Comment(_) | Self::Setting(_) | Self::AccessControl(_))
     }
 
     /// Returns its items. The parts of a table are left out unless the table exists before and after the statement.
@@ -157,7 +157,7 @@ impl Definition {
         let whole = match self {
             Self::Role(role) => return role_items(role, names),
             Self::Table(table) => return table_items(table, names, stays),
-            Self::Protection(protection) => return policy_items(protection, names),
+            Self::AccessControl(access_control) => return policy_items(access_control, names),
             Self::Database(database) => return database_items(database, names),
             Self::Schema(schema) => {
                 Some(names.item("schema", schema.database, &[&schema.name], Some(schema.owner)))
@@ -358,16 +358,16 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
     items
 }
 
-fn policy_items(protection: &Protection, names: &ItemNames<'_>) -> Items {
+fn policy_items(access_control: &AccessControl, names: &ItemNames<'_>) -> Items {
     let mut items = Items::new();
-    let Some((_, of)) = names.protected(protection.of) else { return items };
+    let Some((_, of)) = names.protected(access_control.of) else { return items };
     for (is_set, actions) in [
-        (protection.row_security, ("enable row level security", "disable row level security")),
-        (protection.is_forced, ("force row level security", "no force row level security")),
+        (access_control.row_security, ("enable row level security", "disable row level security")),
+        (access_control.is_forced, ("force row level security", "no force row level security")),
     ] {
         items.extend(is_set.then(|| ((actions.0, 0, 0), Item::new(of.clone(), actions, None))));
     }
-    for policy in &protection.policies {
+    for policy in &access_control.policies {
         let item = Item::part("policy", &policy.name, &of)
             .flag(policy.is_restrictive, "RESTRICTIVE", "PERMISSIVE")
             .value("commands", &policy.commands)
@@ -436,7 +436,7 @@ impl ItemNames<'_> {
     }
 
     /// Returns what a row of privileges protects, and its text. Returns `None` if the object was dropped.
-    pub(super) fn protected(&self, of: ProtectionKey) -> Option<(Secured, String)> {
+    pub(super) fn protected(&self, of: AccessControlKey) -> Option<(Secured, String)> {
         let (database, oid, defaults) = of;
         let Some((schema, kind)) = defaults else {
             let secured = self.after.secured(database, oid)?;

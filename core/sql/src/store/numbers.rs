@@ -28,7 +28,7 @@ use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::SequenceDescriptor;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 
 /// How many numbers and values a recovery from the loss of a majority skips.
 const SKIPPED: u64 = 1_000_000;

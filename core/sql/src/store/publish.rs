@@ -19,7 +19,7 @@ use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 
 /// Raises the version of a table's descriptor to `version`. `rows` identifies the table. Changes nothing if
 /// the table does not exist or its version is high enough.

@@ -19,7 +19,7 @@ use shardforge_kv::txn::types::{BulkRow, LockWait, RowWrite, TxnOptions, WriteKi
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 
 /// All tables and indexes that a backup contains, in the order of their keys. Prepared transactions and replication slots are left out.
 pub fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {

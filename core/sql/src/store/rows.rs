@@ -14,7 +14,7 @@ use shardforge_kv::txn::edits::RowEdit;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Found, GetRequest, LockWait, RowWrite, ScanRequest, WriteKind};
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 
 pub(super) fn corrupted(error: impl std::fmt::Display) -> TxnError {
     TxnError::Corrupted(format!("catalog row: {error}"))
@@ -25,7 +25,7 @@ pub(super) fn corrupted(error: impl std::fmt::Display) -> TxnError {
 /// # Errors
 ///
 /// Those of the scan; [`TxnError::Corrupted`] if a row cannot be decoded.
-pub async fn load_all<D: Described>(txn: &Transaction) -> Result<Vec<D>, TxnError> {
+pub async fn load_all<D: Descriptor>(txn: &Transaction) -> Result<Vec<D>, TxnError> {
     let rows = rows_of(txn, D::TABLE).await?;
     rows.iter().map(|found| D::decode(&found.row).map_err(corrupted)).collect()
 }
@@ -82,7 +82,7 @@ pub async fn get(
 }
 
 /// Reads one descriptor. It waits for a lock as long as for a request.
-pub async fn find<D: Described>(
+pub async fn find<D: Descriptor>(
     txn: &Transaction,
     key: Key,
     lock: LockMode,
@@ -134,7 +134,7 @@ pub async fn insert(
 /// # Errors
 ///
 /// Those of the write.
-pub async fn insert_described<D: Described>(txn: &Transaction, new: &D) -> Result<(), TxnError> {
+pub async fn insert_described<D: Descriptor>(txn: &Transaction, new: &D) -> Result<(), TxnError> {
     insert(txn, D::TABLE, new.key(), new.encode()).await
 }
 
@@ -155,7 +155,7 @@ pub struct Locked<D> {
 /// # Errors
 ///
 /// Those of the read; [`TxnError::Corrupted`] if the row cannot be decoded.
-pub async fn lock<D: Described>(
+pub async fn lock<D: Descriptor>(
     txn: &Transaction,
     key: Key,
     wait: LockWait,
@@ -170,7 +170,7 @@ pub async fn lock<D: Described>(
 /// # Errors
 ///
 /// Those of the write.
-pub async fn replace<D: Described>(
+pub async fn replace<D: Descriptor>(
     txn: &Transaction,
     old: &Locked<D>,
     new: &D,
@@ -184,7 +184,7 @@ pub async fn replace<D: Described>(
 /// # Errors
 ///
 /// Those of the write.
-pub async fn delete<D: Described>(txn: &Transaction, old: &Locked<D>) -> Result<(), TxnError> {
+pub async fn delete<D: Descriptor>(txn: &Transaction, old: &Locked<D>) -> Result<(), TxnError> {
     edit(txn, D::TABLE, old.value.key(), Some((old.value.encode(), old.seen)), None).await
 }
 

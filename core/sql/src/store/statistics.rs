@@ -7,7 +7,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{CommandNumber, WriteKind};
 use shardforge_planner::catalog::statistics::{StatisticsCache, TableStatistics};
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 
 /// Writes statistics without a lock. The last commit wins.
 pub async fn save_statistics(new: &TableStatistics, txn: &Transaction) -> Result<(), TxnError> {

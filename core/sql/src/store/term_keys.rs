@@ -11,7 +11,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::Route;
 use shardforge_value::codec::{encode_key_column, hash16};
 use shardforge_value::datum::Datum;
-use shardforge_value::terms::Term;
+use shardforge_value::inverted::Term;
 
 impl TableAccess {
     /// Returns the start of all keys with a term, and their hash.

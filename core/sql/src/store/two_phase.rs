@@ -7,7 +7,7 @@ use shardforge_base::format::{self, Format};
 use shardforge_base::key::Key;
 use shardforge_kv::txn::change_log::ChangeSummary;
 use shardforge_kv::txn::detached::DetachedTxn;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 
 /// A transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl PreparedTransaction {
     }
 }
 
-impl Described for PreparedTransaction {
+impl Descriptor for PreparedTransaction {
     const TABLE: SystemTable = SystemTable::PreparedTransactions;
     const FORMAT: Format = format::PREPARED_TRANSACTION;
     shardforge_planner::named_codec!();

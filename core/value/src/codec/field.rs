@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::BufMut;
 
+use crate::columnar::column::Vector;
+use crate::columnar::word::WordKind;
 use crate::datum::{Array, Datum};
 use crate::types::DataType;
 use crate::types::compound::Compound;
@@ -13,8 +15,6 @@ use crate::types::dimensions::DIMENSIONS_MAX;
 use crate::types::interval::Interval;
 use crate::types::numeric::{Numeric, Sign};
 use crate::types::record::{Record, RowType};
-use crate::vector::column::Vector;
-use crate::vector::word::WordKind;
 use shardforge_base::codec::{CodecError, Reader, put_blob, put_varint};
 use shardforge_base::limit;
 

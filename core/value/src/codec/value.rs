@@ -9,9 +9,9 @@
 //! column was added has fewer columns, and the missing ones get the default that the caller passes.
 
 use super::RowStamp;
+use crate::columnar::column::Vector;
 use crate::datum::Datum;
 use crate::types::DataType;
-use crate::vector::column::Vector;
 use shardforge_base::codec::{CodecError, Reader, put_varint};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;

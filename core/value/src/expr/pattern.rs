@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
@@ -42,14 +42,14 @@ pub fn like_matches(text: &str, pattern: &str, escape: Option<char>) -> Result<b
     }
     let (first, mut pattern) = next_part(pattern, escape);
     let Some(mut rest) = first.strip_from(text) else { return Ok(false) };
-    let mut allowance = None;
+    let mut budget = None;
     while let Some(behind) = pattern {
         let (part, next) = next_part(behind, escape);
         if next.is_none() {
             return Ok(part.ends(rest));
         }
-        let allowance = allowance.get_or_insert_with(Allowance::begin);
-        let Some(found) = part.find_in(rest, allowance)? else { return Ok(false) };
+        let budget = budget.get_or_insert_with(WorkBudget::begin);
+        let Some(found) = part.find_in(rest, budget)? else { return Ok(false) };
         (rest, pattern) = (found, next);
     }
     Ok(rest.is_empty())
@@ -129,11 +129,7 @@ impl Part<'_> {
     }
 
     /// Returns the text after the first occurrence of this part, or `None` if there is none.
-    fn find_in<'a>(
-        &self,
-        text: &'a str,
-        allowance: &Allowance,
-    ) -> Result<Option<&'a str>, SqlError> {
+    fn find_in<'a>(&self, text: &'a str, budget: &WorkBudget) -> Result<Option<&'a str>, SqlError> {
         let wanted = match self {
             Self::Text(part) => {
                 return Ok(text.find(&**part).map(|at| &text[at + part.len()..]));
@@ -148,7 +144,7 @@ impl Part<'_> {
             }
             compared += more;
             if CHARACTERS_PER_UNIT <= compared {
-                allowance.spend((compared / CHARACTERS_PER_UNIT) as u64)?;
+                budget.spend((compared / CHARACTERS_PER_UNIT) as u64)?;
                 compared %= CHARACTERS_PER_UNIT;
             }
         }

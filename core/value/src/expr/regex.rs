@@ -29,7 +29,7 @@ use regex_syntax::hir::{Hir, HirKind};
 use super::classes::{self, Refusal};
 use super::regex_backtrack::{Backtracker, Goal, Program, Slots, group};
 use super::regex_pattern::{GroupRole, RegexSource, invalid, too_complex, translate};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
@@ -88,7 +88,7 @@ pub fn with_regex<T>(
         expression.begin_slice();
         search(&mut Search {
             expression,
-            allowance: Allowance::begin(),
+            budget: WorkBudget::begin(),
             scratch: GroupScratch::default(),
         })
     })
@@ -293,7 +293,7 @@ fn positions(tree: &Hir) -> usize {
 /// A compiled expression and the work that one call may do with it.
 pub struct Search<'a> {
     expression: &'a mut Expression,
-    allowance: Allowance,
+    budget: WorkBudget,
     scratch: GroupScratch,
 }
 
@@ -334,7 +334,7 @@ impl Search<'_> {
         let marks = (states.clear_count(), states.search_total_len(), states.memory_usage());
         let found = dfa.try_search_fwd(states, input);
         let units = self.expression.forward.units_since(marks, input.get_span().len());
-        self.allowance.spend(units)?;
+        self.budget.spend(units)?;
         match found {
             Ok(found) => Ok(found.map(|found| found.offset())),
             Err(_) => Ok(self.simulate(input, 1)?.map(|found| found.end)),
@@ -361,7 +361,7 @@ impl Search<'_> {
                 .earliest(goal == Goal::Shortest);
             let marks = extent.marks();
             let end = extent.dfa.try_search_fwd(&mut extent.states, &input);
-            self.allowance.spend(extent.units_since(marks, text.len() - start))?;
+            self.budget.spend(extent.units_since(marks, text.len() - start))?;
             if let Ok(Some(end)) = end {
                 return Ok(Some(start..end.offset()));
             }
@@ -372,7 +372,7 @@ impl Search<'_> {
     fn backtrack(&self, text: &str, from: usize, goal: Goal) -> Result<Option<Slots>, SqlError> {
         let Expression { program, lookarounds, is_folded, .. } = &*self.expression;
         let backtracker =
-            Backtracker { text, lookarounds, is_folded: *is_folded, allowance: self.allowance };
+            Backtracker { text, lookarounds, is_folded: *is_folded, budget: self.budget };
         backtracker.search(program, &mut (from..=text.len()), goal)
     }
 
@@ -388,7 +388,7 @@ impl Search<'_> {
         let Automaton { dfa, states } = &mut self.expression.backward;
         let found = dfa.try_search_rev(states, &input);
         let units = self.expression.backward.units_since(marks, end - from);
-        self.allowance.spend(units)?;
+        self.budget.spend(units)?;
         match found {
             Ok(Some(start)) => Ok(Some(start.offset()..end)),
             // There is a match, but the automaton has stopped.
@@ -421,7 +421,7 @@ impl Search<'_> {
             }
             _ if !self.expression.is_regular => false,
             Some(dfa) => {
-                self.allowance.spend((found.len() / READ_BYTES_PER_UNIT) as u64)?;
+                self.budget.spend((found.len() / READ_BYTES_PER_UNIT) as u64)?;
                 self.scratch.clear_slots(count);
                 let cache = self.scratch.one_pass.get_or_insert_with(|| dfa.create_cache());
                 matches!(dfa.try_search_slots(cache, &input, &mut self.scratch.slots), Ok(Some(_)))
@@ -450,7 +450,7 @@ impl Search<'_> {
         let units =
             |len: usize| (self.expression.threads.saturating_mul(len) / MOVES_PER_UNIT) as u64;
         // The simulation may have to read the whole text, but it stops after a match.
-        self.allowance.check(units(input.get_span().len()))?;
+        self.budget.check(units(input.get_span().len()))?;
         self.scratch.clear_slots(groups);
         let GroupScratch { simulation, slots, .. } = &mut self.scratch;
         let (machine, cache) = match simulation {
@@ -464,7 +464,7 @@ impl Search<'_> {
         };
         let found = machine.search_slots(cache, input, slots).and_then(|_| range_of(slots));
         let end = found.as_ref().map_or(input.end(), |found| found.end);
-        self.allowance.spend(units(end - input.start()))?;
+        self.budget.spend(units(end - input.start()))?;
         Ok(found)
     }
 }

@@ -1,7 +1,7 @@
 //! Matches a regular expression by trying the paths through its NFA. This covers back references and lookaround.
 //!
 //! A branch is tried once for each position and each content of the referenced groups. So only back references can
-//! lead to more than polynomial work. Each step is charged to the allowance of the call.
+//! lead to more than polynomial work. Each step is charged to the work budget of the call.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use regex_automata::util::primitives::StateID;
 use shardforge_base::error::SqlError;
 
 use super::regex_pattern::GroupRole;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 
 const STEPS_PER_UNIT: usize = 16;
 
@@ -37,7 +37,7 @@ pub(super) struct Backtracker<'a> {
     pub(super) text: &'a str,
     pub(super) lookarounds: &'a [Program],
     pub(super) is_folded: bool,
-    pub(super) allowance: Allowance,
+    pub(super) budget: WorkBudget,
 }
 
 /// The start and the end of each group.
@@ -73,7 +73,7 @@ impl Backtracker<'_> {
 
         // Search depth first with an explicit stack. The next start is tried only while there is no match.
         while let Some(task) = tasks.pop().or_else(|| starts.next().filter(|_| best.is_none())) {
-            self.allowance.spend((steps / STEPS_PER_UNIT) as u64)?;
+            self.budget.spend((steps / STEPS_PER_UNIT) as u64)?;
             steps = steps % STEPS_PER_UNIT + 1;
             let (state, at) = match task {
                 Task::Visit(_, at) if end_max < at => continue,
@@ -143,7 +143,7 @@ impl Backtracker<'_> {
                 else {
                     return Ok(None);
                 };
-                self.allowance.spend((wanted.len() / STEPS_PER_UNIT) as u64)?;
+                self.budget.spend((wanted.len() / STEPS_PER_UNIT) as u64)?;
                 let is_same = |candidate: &&str| {
                     *candidate == wanted
                         || self.is_folded && candidate.to_lowercase() == wanted.to_lowercase()

@@ -96,8 +96,8 @@ impl CompareOp {
 pub enum Expr {
     /// A constant and its type.
     Const(
-        #[serde(with = "crate::vector::wire")] Datum,
-        #[serde(with = "crate::vector::wire")] DataType,
+        #[serde(with = "crate::columnar::wire")] Datum,
+        #[serde(with = "crate::columnar::wire")] DataType,
     ),
     /// A column of the input row.
     Column(usize),
@@ -124,7 +124,7 @@ pub enum Expr {
         /// Its arguments, cast to the parameters' types.
         args: Vec<Expr>,
         /// The type of the result.
-        #[serde(with = "crate::vector::wire")]
+        #[serde(with = "crate::columnar::wire")]
         ty: DataType,
     },
     /// A comparison of two values of the same type, or of two integers.
@@ -167,10 +167,10 @@ pub enum Expr {
         /// The value.
         expr: Box<Expr>,
         /// The type of the value.
-        #[serde(with = "crate::vector::wire")]
+        #[serde(with = "crate::columnar::wire")]
         from: DataType,
         /// The type of the result with its modifier.
-        #[serde(with = "crate::vector::wire")]
+        #[serde(with = "crate::columnar::wire")]
         to: DataType,
         /// Whether the user wrote the cast. Strings that are too long are then truncated instead of refused.
         explicit: bool,
@@ -259,7 +259,7 @@ pub enum Expr {
     /// `ARRAY[…]`.
     Array {
         /// The type of its elements.
-        #[serde(with = "crate::vector::wire")]
+        #[serde(with = "crate::columnar::wire")]
         element: DataType,
         /// The elements.
         items: Vec<Expr>,

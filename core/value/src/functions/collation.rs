@@ -5,7 +5,7 @@ use super::registry::{FunctionDef, Outcome, call_id, text};
 use crate::collation::{row_of, sort_key};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use shardforge_base::error::SqlError;
 
 const LOWER: u32 = 870;
@@ -14,7 +14,7 @@ const UPPER: u32 = 871;
 functions!(
     #[sql(9213 collate(ANY, ANY) -> ANY, Immutable, internal)]
     fn key(value: &Datum, rule: &Datum) -> Outcome {
-        sort_key(value, rule, &Allowance::begin())
+        sort_key(value, rule, &WorkBudget::begin())
     }
 
     /// It only occurs in expressions that are printed.
@@ -43,7 +43,7 @@ functions!(
         }
         let mut out = value.to_ascii_lowercase();
         if function != LOWER {
-            Allowance::begin().spend(value.len() as u64 / 16)?;
+            WorkBudget::begin().spend(value.len() as u64 / 16)?;
             let mut is_inside = false;
             for (at, byte) in value.bytes().enumerate() {
                 if !is_inside && byte.is_ascii() {
@@ -64,9 +64,9 @@ functions!(
         is_turkic: bool,
         context: &EvalContext<'_>,
     ) -> Outcome {
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let convert = |part: &str, function: u32| {
-            allowance.spend(1 + part.len() as u64 / 4)?;
+            budget.spend(1 + part.len() as u64 / 4)?;
             let part = match function {
                 UPPER if is_turkic => part.replace('i', "İ"),
                 LOWER if is_turkic => part.replace('I', "ı").replace('İ', "i"),

@@ -6,7 +6,7 @@ use super::datetime_template::{Pattern, ROMAN_MONTHS, TemplateItem, items, ordin
 use super::registry::{Outcome, text};
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
-use crate::types::bounds::{Allowance, check_size};
+use crate::types::bounds::{WorkBudget, check_size};
 use crate::types::datetime::{
     MONTHS, WEEKDAYS, civil_from_days, day_of_week, day_of_year, days_from_civil, iso_week,
 };
@@ -30,14 +30,14 @@ functions!(
             },
             _ => Clock::of_interval(moment.get()?),
         };
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let mut out = String::new();
         for item in items(template) {
             match item {
                 TemplateItem::Plain(c) | TemplateItem::Quoted(c) => out.push(c),
                 TemplateItem::Field(pattern) => {
                     // One letter can lead to a whole word.
-                    allowance.spend(2)?;
+                    budget.spend(2)?;
                     check_size(out.len())?;
                     out.push_str(&clock.field(pattern)?);
                 }

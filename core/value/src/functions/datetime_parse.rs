@@ -10,7 +10,7 @@ use super::datetime_template::{Pattern, ROMAN_MONTHS, TemplateItem, items};
 use super::registry::Outcome;
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::datetime::{
     DATE_MIN, MONTHS, WEEKDAYS, date_in_range, day_of_week, days_from_civil, days_in_month,
     timestamp_in_range,
@@ -47,7 +47,7 @@ pub(super) struct Scanned {
 impl Scanned {
     /// Reads a text. With `is_strict`, the text must match the whole template and nothing else.
     pub(super) fn of(text: &str, template: &str, is_strict: bool) -> Result<Self, SqlError> {
-        Allowance::begin().spend(template.len() as u64)?;
+        WorkBudget::begin().spend(template.len() as u64)?;
         let mut reader = Reader { rest: text, is_strict, is_fixed: is_strict, ..Reader::default() };
         reader.read(template)?;
         let beyond = |what: &str| overflow(format!("{what} out of range: \"{text}\""));

@@ -5,7 +5,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use super::arguments::{Arguments, FromArguments, FromDatum};
 use super::registry::{FunctionDef, Outcome, beyond, int, invalid};
 use crate::datum::Datum;
-use crate::types::bounds::{Allowance, check_size};
+use crate::types::bounds::{WorkBudget, check_size};
 use crate::types::geometry::format::SAME_POINTS;
 use crate::types::geometry::plane::{Equation, Point, Rectangle, Segment};
 use crate::types::geometry::shape::Figure;
@@ -305,7 +305,7 @@ pub(super) struct Pair(pub(super) Figure, pub(super) Figure);
 impl<'a> FromArguments<'a> for Pair {
     fn take(arguments: &mut Arguments<'a>) -> Result<Self, SqlError> {
         let pair = Self(arguments.take()?, arguments.take()?);
-        Allowance::begin().spend((2 * pair.0.points().len() * pair.1.points().len()) as u64)?;
+        WorkBudget::begin().spend((2 * pair.0.points().len() * pair.1.points().len()) as u64)?;
         Ok(pair)
     }
 }

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 use super::json_path_time::{compare_times, time_item, time_of};
 use crate::expr::{CompareOp, EvalContext};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::json::path::{JsonPath, PathExpr, PathStep, like_regex};
 use crate::types::json::{JsonKind, kind, parts, scalar_text};
 use crate::types::numeric::Numeric;
@@ -44,7 +44,7 @@ pub(super) struct PathRun<'a> {
     path: &'a JsonPath,
     root: &'a str,
     variables: &'a str,
-    allowance: Allowance,
+    budget: WorkBudget,
     /// The session, if its time zone may be used.
     session: Option<&'a EvalContext<'a>>,
     /// The number of objects that `.keyvalue()` has read.
@@ -68,14 +68,7 @@ impl<'a> PathRun<'a> {
         variables: &'a str,
         session: Option<&'a EvalContext<'a>>,
     ) -> Self {
-        Self {
-            session,
-            objects: Cell::new(0),
-            path,
-            root,
-            variables,
-            allowance: Allowance::begin(),
-        }
+        Self { session, objects: Cell::new(0), path, root, variables, budget: WorkBudget::begin() }
     }
 
     /// Adds all values as JSON text. After an error, `out` has the values before it.
@@ -89,7 +82,7 @@ impl<'a> PathRun<'a> {
     }
 
     fn push(&self, out: &mut Vec<String>, item: &str) -> Result<(), SqlError> {
-        self.allowance.spend(1 + (item.len() / BYTES_PER_UNIT) as u64)?;
+        self.budget.spend(1 + (item.len() / BYTES_PER_UNIT) as u64)?;
         out.push(item.to_owned());
         Ok(())
     }
@@ -175,7 +168,7 @@ impl<'a> PathRun<'a> {
     ) -> Result<(), SqlError> {
         let mut outcome = self.collect(base, here, out);
         for step in steps {
-            self.allowance.spend(1)?;
+            self.budget.spend(1)?;
             for item in std::mem::take(out) {
                 let Err(error) = self.step(&item, step, here, true, out) else { continue };
                 let is_structural = [ARRAY_NOT_FOUND, MEMBER_NOT_FOUND, OBJECT_NOT_FOUND]
@@ -445,7 +438,7 @@ impl<'a> PathRun<'a> {
 
     /// Returns the value of a condition. `None` means that it is unknown.
     fn test(&self, expr: &PathExpr, here: Here<'_>) -> Result<Option<bool>, SqlError> {
-        self.allowance.spend(1)?;
+        self.budget.spend(1)?;
         Ok(match expr {
             // AND and OR use three-valued logic, and skip the right side if the left one decides.
             PathExpr::And(sides) => match self.test(&sides[0], here)? {
@@ -517,7 +510,7 @@ impl<'a> PathRun<'a> {
         let mut unknown = false;
         for item in &items {
             for result in test(item)? {
-                self.allowance.spend(1)?;
+                self.budget.spend(1)?;
                 match result {
                     Some(true) if !self.path.strict => return Ok(Some(true)),
                     None if self.path.strict => return Ok(None),

@@ -17,7 +17,7 @@ use super::registry::{Outcome, SetOutcome, int};
 use crate::datum::{Array, Datum, Row};
 use crate::expr::{EvalContext, cast};
 use crate::types::DataType;
-use crate::types::bounds::{Allowance, check_array, check_size};
+use crate::types::bounds::{WorkBudget, check_array, check_size};
 use crate::types::json::path::{JsonPath, parse};
 use crate::types::json::{JsonKind, canonical, check, kind, parts, scalar_text};
 use crate::types::record::Record;
@@ -30,14 +30,15 @@ functions!(
     #[sql(9660 is_json(TEXT, TEXT, BOOL) -> BOOL, Immutable, internal)]
     fn is_json(text: &str, wanted: &str, is_unique: bool) -> Outcome {
         let found = if is_scalar(text) { "scalar" } else { kind(text).name() };
-        let keys = |()| if is_unique { check_keys(text, true, Allowance::begin()) } else { Ok(()) };
+        let keys =
+            |()| if is_unique { check_keys(text, true, WorkBudget::begin()) } else { Ok(()) };
         let is_valid = caught(check(text).and_then(keys))?.is_some();
         Ok(Datum::Bool(is_valid && ["value", found].contains(&wanted)))
     }
 
     #[sql(9661 json(JSON) -> JSON, Immutable, internal)]
     fn unique(value: &Datum) -> Outcome {
-        check_keys(value.get()?, true, Allowance::begin()).map(|()| value.clone())
+        check_keys(value.get()?, true, WorkBudget::begin()).map(|()| value.clone())
     }
 
     /// JSON_OBJECT and JSON_ARRAY.
@@ -55,7 +56,7 @@ functions!(
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
         }
         if is_unique {
-            check_keys(&object("json", values, context)?, false, Allowance::begin())?;
+            check_keys(&object("json", values, context)?, false, WorkBudget::begin())?;
         }
         let entries = values.chunks(1 + usize::from(is_object));
         let kept = entries.filter(|entry| !(skips_nulls && entry.iter().any(Datum::is_null)));
@@ -136,7 +137,7 @@ functions!(
         paths: &[Datum],
         context: &EvalContext<'_>,
     ) -> SetOutcome {
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let mut levels = Vec::<(_, Vec<_>)>::new();
         for (at, pair) in paths.chunks_exact(2).enumerate() {
             if let Some(outer) = levels.get_mut(pair[1].get::<u32>()? as usize) {
@@ -147,7 +148,7 @@ functions!(
         let mut row = vec![Datum::Null; 1 + paths.len()];
         let mut rows = Vec::new();
         row[0] = variables.clone();
-        TableRun { levels, raises, allowance, context }.add(0, document, &mut row, &mut rows)?;
+        TableRun { levels, raises, budget, context }.add(0, document, &mut row, &mut rows)?;
         Ok(Box::new(rows.into_iter().map(Ok)))
     }
 );
@@ -161,17 +162,17 @@ fn is_scalar(text: &str) -> bool {
 }
 
 /// Fails with 22030 if an object in a valid text has a key twice.
-fn check_keys(text: &str, descends: bool, allowance: Allowance) -> Result<(), SqlError> {
+fn check_keys(text: &str, descends: bool, budget: WorkBudget) -> Result<(), SqlError> {
     let mut keys = BTreeSet::new();
     for (key, value) in parts(text).into_iter().flatten() {
-        allowance.spend(1)?;
+        budget.spend(1)?;
         if key.is_some_and(|key| !keys.insert(key.text().unwrap_or(key.inner.into()))) {
             let shown = key.filter(|_| !descends).map(|key| format!(": \"{}\"", key.inner));
             let message = format!("duplicate JSON object key value{}", shown.unwrap_or_default());
             return fail("22030", &message);
         }
         if descends {
-            check_keys(value, true, allowance)?;
+            check_keys(value, true, budget)?;
         }
     }
     Ok(())
@@ -206,7 +207,7 @@ struct TableRun<'a> {
     /// Each path with the indexes of those within it.
     levels: Vec<(JsonPath, Vec<usize>)>,
     raises: bool,
-    allowance: Allowance,
+    budget: WorkBudget,
     context: &'a EvalContext<'a>,
 }
 
@@ -220,7 +221,7 @@ impl TableRun<'_> {
         rows: &mut Vec<Row>,
     ) -> Result<(), SqlError> {
         shardforge_base::stack::check()?;
-        self.allowance.spend(1)?;
+        self.budget.spend(1)?;
         let (path, nested) = &self.levels[at];
         let mut items = Vec::new();
         let outcome = PathRun::new(path, root, row[0].get()?, Some(self.context)).all(&mut items);

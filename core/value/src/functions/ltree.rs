@@ -4,7 +4,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 
 use super::registry::{FunctionDef, Outcome, int, invalid, text};
 use crate::datum::Datum;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::compound::Compound;
 use crate::types::compound::ltree::{self, labels};
 use crate::types::type_table::oid;
@@ -94,19 +94,19 @@ functions!(
     #[sql(15232 _ltxtq_extract_exec(LTREE_ARRAY, LTXTQUERY) -> LTREE as "?@", Immutable)]
     fn first(function: &FunctionDef, paths: &Datum, others: &Datum) -> Outcome {
         let others = elements(others)?;
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         for (path, other) in
             elements(paths)?.iter().flat_map(|path| others.iter().map(move |other| (path, other)))
         {
             let tree_path: &Compound = path.get()?;
             let other: &Compound = other.get()?;
-            allowance.spend(1 + tree_path.text().len() as u64 / 256)?;
+            budget.spend(1 + tree_path.text().len() as u64 / 256)?;
             let holds = match other.oid {
                 oid::LTREE if function.operators[0].ends_with('>') => {
                     is_ancestor(tree_path.text(), other.text())
                 }
                 oid::LTREE => is_ancestor(other.text(), tree_path.text()),
-                _ => ltree::matches(tree_path, other, &allowance)?, // a query
+                _ => ltree::matches(tree_path, other, &budget)?, // a query
             };
             if holds {
                 return Ok(path.clone());

@@ -8,7 +8,7 @@ use shardforge_base::rng::SeededRng;
 use super::registry::{Outcome, beyond, int};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::numeric::Numeric;
 
 functions!(
@@ -259,7 +259,7 @@ functions!(
 
     #[sql(1376 factorial(INT8) -> NUMERIC, Immutable)]
     fn factorial(count: i64) -> Outcome {
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let mut product = Numeric::from(1i64);
         if count < 0 {
             return Err(beyond("factorial of a negative number is undefined"));
@@ -268,7 +268,7 @@ functions!(
             return Err(beyond("value overflows numeric format"));
         }
         for factor in 2..=count {
-            allowance.spend(1 + product.digits().len() as u64 / 8)?;
+            budget.spend(1 + product.digits().len() as u64 / 8)?;
             product = product.mul(&factor.into())?;
         }
         Ok(Datum::Numeric(product))
@@ -391,11 +391,11 @@ functions!(
         if !x.is_finite() || !y.is_finite() {
             return Ok(Datum::Numeric(Numeric::nan()));
         }
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let mut divisor = x.abs();
         let mut rest = y.abs();
         while !rest.is_zero() {
-            allowance.spend(1)?;
+            budget.spend(1)?;
             (rest, divisor) = (divisor.rem(&rest)?, rest);
         }
         divisor.round(x.dscale().max(y.dscale()).into()).map(Datum::Numeric)

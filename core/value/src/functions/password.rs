@@ -11,7 +11,7 @@ use shardforge_base::{limit, work};
 use super::digest::random_bytes;
 use super::registry::{Implementation, Outcome, invalid, text};
 use crate::expr::EvalContext;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 
 const BCRYPT_DIGITS: &[u8; 64] =
     b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
@@ -107,7 +107,7 @@ fn bcrypt(password: &str, setting: &str) -> Outcome {
 fn md5_crypt(password: &[u8], setting: &str) -> Outcome {
     let end = setting.find('$').unwrap_or(setting.len()).min(8);
     let shown = setting.get(..end).ok_or_else(|| invalid("invalid salt"))?;
-    Allowance::begin().spend(2_000 + 64 * password.len() as u64)?;
+    WorkBudget::begin().spend(2_000 + 64 * password.len() as u64)?;
     let salt = shown.as_bytes();
     let md5 = |parts: &[&[u8]]| Md5::digest(parts.concat()).to_vec();
     let mut filler =

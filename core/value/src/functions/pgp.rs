@@ -11,7 +11,7 @@ use crate::pgp::key::key_id;
 use crate::pgp::message::{PgpSecret, decrypt, encrypt};
 use crate::pgp::options::PgpOptions;
 use crate::pgp::packet::failure;
-use crate::types::bounds::{Allowance, check_size};
+use crate::types::bounds::{WorkBudget, check_size};
 
 declarations! {
     #[sql(15010 pgp_sym_encrypt(TEXT, TEXT) -> BYTEA, Volatile)]
@@ -77,10 +77,10 @@ functions!(
 
     #[sql(15009 pgp_armor_headers(TEXT) -> RECORD {key: TEXT, value: TEXT}, Immutable)]
     fn armor_headers(armored: &str) -> SetOutcome {
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let mut rows = Vec::new();
         for line in sections(armored).ok_or_else(corrupt_armor)?.0.lines() {
-            allowance.spend(4)?;
+            budget.spend(4)?;
             let (key, value) = line.split_once(": ").ok_or_else(corrupt_armor)?;
             rows.push(Ok(vec![Datum::text(key), Datum::text(value)]));
         }

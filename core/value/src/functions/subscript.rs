@@ -6,7 +6,7 @@ use shardforge_base::limit;
 
 use super::registry::Outcome;
 use crate::datum::Datum;
-use crate::types::bounds::{Allowance, ArrayBuilder, check_array, check_size};
+use crate::types::bounds::{ArrayBuilder, WorkBudget, check_array, check_size};
 use crate::types::compound::{Compound, hstore};
 use crate::types::dimensions::too_many_dimensions;
 use crate::types::geometry::shape::Figure;
@@ -26,9 +26,9 @@ functions!(
     fn assign(old: &Datum, changes: &[Datum]) -> Outcome {
         let mut value = old.clone();
         let mut rest = changes;
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         while let [Datum::Int4(count), new, after @ ..] = rest {
-            allowance.check(0)?;
+            budget.check(0)?;
             let (path, later) = after.split_at(*count as usize);
             (value, rest) = (with_part(&value, path, new)?, later);
         }

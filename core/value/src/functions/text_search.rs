@@ -12,7 +12,7 @@ use crate::expr::EvalContext;
 use crate::search::configuration::{TextConfiguration, check_length};
 use crate::search::tokens::{is_alphanumeric, is_space};
 use crate::types::DataType;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::compound::tsquery::TextQuery;
 use crate::types::compound::tsvector::{Lexemes, POSITION};
 use crate::types::compound::{Compound, tsquery, tsvector};
@@ -177,11 +177,11 @@ functions!(
         let weights =
             BTreeSet::from_iter(labels.unwrap_or("").chars().filter_map(tsvector::weight));
         let mut counts = BTreeMap::<&str, [usize; 2]>::new();
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         for row in rows_of(rows, &[oid::TSVECTOR], "ts_stat query must return one tsvector column")?
         {
             for (word, positions) in tsvector::entries(row[0].get()?, "") {
-                allowance.spend(1)?;
+                budget.spend(1)?;
                 let chosen = positions.iter().filter(|at| weights.contains(&(**at >> 14))).count();
                 let count = if weights.is_empty() { positions.len().max(1) } else { chosen };
                 if 0 < count {
@@ -271,7 +271,7 @@ functions!(
     #[sql(3634 ts_match_vq(TSVECTOR, TSQUERY) -> BOOL as "@@" "@@@", Immutable)]
     fn matches(vector: &Compound, query: &Compound) -> Outcome {
         let Some(query) = parsed(query)? else { return Ok(Datum::Bool(false)) };
-        query.matches(vector, &Allowance::begin()).map(Datum::Bool)
+        query.matches(vector, &WorkBudget::begin()).map(Datum::Bool)
     }
 
     #[sql(3635 ts_match_qv(TSQUERY, TSVECTOR) -> BOOL as "@@" "@@@", Immutable)]

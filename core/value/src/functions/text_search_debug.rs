@@ -11,7 +11,7 @@ use crate::search::configuration::{
 use crate::search::dictionary::{Lexized, TextDictionary};
 use crate::search::tokens::{TokenClass, tokens};
 use crate::types::DataType;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::type_table::oid;
 
 functions!(
@@ -70,7 +70,7 @@ functions!(
         } else {
             dictionary.get()?
         };
-        Allowance::begin().spend(word.len() as u64)?;
+        WorkBudget::begin().spend(word.len() as u64)?;
         Ok(lexemes(&TextDictionary::of(name, context)?, word).unwrap_or_default())
     }
 

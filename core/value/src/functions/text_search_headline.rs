@@ -15,7 +15,7 @@ use crate::datum::Datum;
 use crate::search::configuration::{TextConfiguration, WORD_BYTES_MAX, check_length};
 use crate::search::tokens::TokenClass::{self, *};
 use crate::search::tokens::tokens;
-use crate::types::bounds::{Allowance, check_size};
+use crate::types::bounds::{WorkBudget, check_size};
 use crate::types::compound::Compound;
 use crate::types::compound::tsquery::TextQuery;
 use crate::types::compound::tsvector::POSITION;
@@ -65,7 +65,7 @@ functions!(
 struct Request {
     configuration: TextConfiguration,
     query: Option<TextQuery>,
-    allowance: Allowance,
+    budget: WorkBudget,
     /// The texts before and after a word of the query, and between two fragments.
     marks: [String; 3],
     words_min: usize,
@@ -97,10 +97,10 @@ impl Request {
         let mut numbers = [15i32, 35, 3, 0];
         let mut shows_all = false;
         let options = options.unwrap_or_default();
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let mut rest = options.trim_start_matches([' ', ',']);
         while !rest.is_empty() {
-            allowance.spend(1)?;
+            budget.spend(1)?;
             let wrong = || {
                 SqlError::new(
                     sqlstate::SYNTAX_ERROR,
@@ -143,7 +143,7 @@ impl Request {
         Ok(Self {
             configuration,
             query: parsed(query)?,
-            allowance,
+            budget,
             marks,
             words_min,
             words_max,
@@ -266,7 +266,7 @@ impl<'a> Document<'a> {
         let nodes = Vec::from_iter(request.query.iter().flat_map(TextQuery::nodes));
         let mut all = Vec::new();
         let mut position = 0;
-        request.allowance.spend(4 + nodes.len() as u64 / 16)?;
+        request.budget.spend(4 + nodes.len() as u64 / 16)?;
 
         // Split the text into tokens. A token gets a copy for each further operand of the query that it matches.
         for (class, text) in
@@ -288,7 +288,7 @@ impl<'a> Document<'a> {
                 operand: Some(operand),
                 is_copy: true,
             }));
-            request.allowance.spend((all.len() - before + nodes.len() / 16) as u64)?;
+            request.budget.spend((all.len() - before + nodes.len() / 16) as u64)?;
         }
 
         // List the words, the hits, and the tokens at which a part may begin or end.
@@ -342,7 +342,7 @@ impl<'a> Document<'a> {
     }
 
     fn covers(&self) -> Result<Vec<Range<usize>>, SqlError> {
-        let Request { query: Some(query), allowance, words_max, fragments_max, .. } = self.request
+        let Request { query: Some(query), budget, words_max, fragments_max, .. } = self.request
         else {
             return Ok(Vec::new());
         };
@@ -354,7 +354,7 @@ impl<'a> Document<'a> {
             let near = within(&named, first..longest.saturating_add(first));
             for (count, last) in near.iter().enumerate() {
                 let lookup = |node: &TextQuery| {
-                    allowance.spend(1 + count as u64 / 16)?;
+                    budget.spend(1 + count as u64 / 16)?;
                     let part = near[..=count].iter().map(|at| &self.tokens[*at]);
                     let positions = Vec::from_iter(
                         part.filter(|token| {
@@ -364,7 +364,7 @@ impl<'a> Document<'a> {
                     );
                     Ok(if positions.is_empty() { Vec::new() } else { vec![positions] })
                 };
-                if query.holds(&lookup, allowance)? {
+                if query.holds(&lookup, budget)? {
                     all.push(first..last + 1);
                     break;
                 }
@@ -403,7 +403,7 @@ impl<'a> Document<'a> {
         let mut all = Vec::new();
         for mut rest in self.covers()? {
             while !rest.is_empty() {
-                self.request.allowance.spend(4)?;
+                self.request.budget.spend(4)?;
                 let start = within(&self.hits, rest.clone()).first().map_or(rest.end - 1, |at| *at);
                 let counted = start..self.end_after(start, self.request.words_max).min(rest.end);
                 let end = match within(&self.hits, start..counted.end + 1).last() {
@@ -433,7 +433,7 @@ impl<'a> Document<'a> {
             if free.end < piece.end || chosen.len() == self.request.fragments_max {
                 continue;
             }
-            self.request.allowance.spend(chosen.len() as u64 / 64)?;
+            self.request.budget.spend(chosen.len() as u64 / 64)?;
             let spare = self.request.words_max.saturating_sub(words);
             let first = self.start_before(piece.start, spare / 2).max(free.start);
             let start =

@@ -12,7 +12,7 @@ use super::arguments::{Arguments, FromArguments};
 use super::registry::Outcome;
 use super::text_search::parsed;
 use crate::datum::Datum;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::compound::tsquery::TextQuery;
 use crate::types::compound::tsvector::POSITION;
 use crate::types::compound::{Compound, tsvector};
@@ -28,20 +28,20 @@ functions!(
         query: &Compound,
         flags: Option<i64>,
     ) -> Outcome {
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let Some(query) = parsed(query)?.filter(|_| !vector.items(0).is_empty()) else {
             return Ok(Datum::Float4(0.0));
         };
         let mut found = BTreeMap::new();
         for node in query.nodes() {
             if let TextQuery::Word(word, ..) = node {
-                found.entry(word).or_insert(node.occurrences(vector, &allowance)?);
+                found.entry(word).or_insert(node.occurrences(vector, &budget)?);
             }
         }
         let weight = |position: u16| weights[usize::from(position >> 14)];
         let rank = if matches!(query, TextQuery::And(_) | TextQuery::Phrase(..)) && 1 < found.len()
         {
-            proximity(&Vec::from_iter(found.into_values()), &weight, &allowance)?
+            proximity(&Vec::from_iter(found.into_values()), &weight, &budget)?
         } else {
             found.values().flatten().fold(0.0, |sum: f32, positions| {
                 (f64::from(sum) + frequency(positions, &weight)) as f32
@@ -64,7 +64,7 @@ functions!(
         query: &Compound,
         flags: Option<i64>,
     ) -> Outcome {
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let Some(query) = parsed(query)?.filter(|_| !vector.items(0).is_empty()) else {
             return Ok(Datum::Float4(0.0));
         };
@@ -73,7 +73,7 @@ functions!(
         let mut found = BTreeSet::new();
         for node in query.nodes() {
             for (word, positions) in node.entries(vector) {
-                allowance.spend(1 + positions.len() as u64)?;
+                budget.spend(1 + positions.len() as u64)?;
                 found.extend(
                     positions
                         .into_iter()
@@ -85,13 +85,13 @@ functions!(
         let found = Vec::from_iter(found);
         let matches = |first: usize, last: usize| {
             let lookup = |node: &TextQuery| {
-                allowance.spend(1 + (last - first) as u64 / 4)?;
+                budget.spend(1 + (last - first) as u64 / 4)?;
                 let occurrences = found[first..=last]
                     .iter()
                     .filter(|(_, at, word)| node.names(word) && node.accepts(*at));
                 Ok(occurrences.map(|(at, ..)| vec![*at]).collect())
             };
-            query.holds(&lookup, &allowance)
+            query.holds(&lookup, &budget)
         };
 
         // Find each cover: move its end forward until the query matches, then find the latest start that still matches.
@@ -150,7 +150,7 @@ fn frequency(positions: &[u16], weight: &dyn Fn(u16) -> f32) -> f64 {
 fn proximity(
     words: &[Vec<Vec<u16>>],
     weight: &dyn Fn(u16) -> f32,
-    allowance: &Allowance,
+    budget: &WorkBudget,
 ) -> Result<f32, SqlError> {
     let mut rank = None;
     for (at, word) in words
@@ -159,7 +159,7 @@ fn proximity(
         .flat_map(|(at, all)| all.iter().map(move |positions| (at, positions)))
     {
         for other in words[..at].iter().filter_map(|all| all.last()) {
-            allowance.spend(1 + (word.len() * other.len() / 4) as u64)?;
+            budget.spend(1 + (word.len() * other.len() / 4) as u64)?;
             let [word_positions, others] =
                 [word, other].map(|all| if all.is_empty() { &[POSITION][..] } else { &all[..] });
             for (a, b) in word_positions.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {

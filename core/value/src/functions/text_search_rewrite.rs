@@ -11,7 +11,7 @@ use super::digest::word_checksum;
 use super::registry::{Outcome, text};
 use super::text_search::{parsed, rows_of};
 use crate::datum::{Array, Datum};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::compound::Compound;
 use crate::types::compound::tsquery::{self, TextQuery};
 
@@ -42,11 +42,11 @@ functions!(
     #[sql(3685 ts_rewrite(TSQUERY, TEXT) -> TSQUERY, Volatile, bind(BindHook::QueryRows))]
     fn rewrite_by_rows(query: &Datum, rows: &Array) -> Outcome {
         let mut query = query.clone();
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         for row in
             rows_of(rows, &[oid::TSQUERY; 2], "ts_rewrite query must return two tsquery columns")?
         {
-            allowance.spend((query.size_bytes() + row[0].size_bytes()) as u64 / 4)?;
+            budget.spend((query.size_bytes() + row[0].size_bytes()) as u64 / 4)?;
             query = ts_rewrite(query.get()?, row[0].get()?, row[1].get()?)?;
         }
         Ok(tsquery::datum(
@@ -62,7 +62,7 @@ functions!(
             return parsed(query).map(tsquery::datum);
         };
         // Each node can become a copy of the substitute.
-        Allowance::begin()
+        WorkBudget::begin()
             .spend((source_query.nodes().len() * (16 + substitute.text().len()) / 4) as u64)?;
         let new = new.as_ref().map(|new| Node::of(new, true));
         let tree = Node::of(&source_query, false)

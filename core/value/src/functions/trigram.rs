@@ -11,7 +11,7 @@ use super::registry::{FunctionDef, FunctionId, Outcome, by_id, call, call_id, in
 use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::types::DataType;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use shardforge_base::error::sqlstate;
 
 /// The name and the default of a setting.
@@ -137,7 +137,7 @@ fn trigrams(text: &str) -> Result<BTreeSet<[char; 3]>, SqlError> {
 }
 
 fn trigram_list(text: &str) -> Result<Vec<[char; 3]>, SqlError> {
-    Allowance::begin().spend(text.len() as u64)?;
+    WorkBudget::begin().spend(text.len() as u64)?;
     Ok(each_trigram(text))
 }
 
@@ -169,7 +169,7 @@ fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, Sq
         if function.name.contains("commutator") { (right, left) } else { (left, right) };
     let wanted = trigrams(word)?;
     let all = trigram_list(within)?;
-    let allowance = Allowance::begin();
+    let budget = WorkBudget::begin();
     let is_strict = function.name.starts_with("strict");
     let mut start = 0;
     let mut best = 0.0f32;
@@ -183,7 +183,7 @@ fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, Sq
         if is_strict && trigram[2] != ' ' || !is_strict && !is_wanted[end] {
             continue;
         }
-        allowance.spend((end - start) as u64 / 32)?;
+        budget.spend((end - start) as u64 / 32)?;
         let mut common = 0;
         let mut union = wanted.len();
         let mut most = (0.0, start);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::registry::{Outcome, text};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 
 /// Each word of the file is a character and its replacement.
 static RULES: LazyLock<BTreeMap<char, &str>> = LazyLock::new(|| {
@@ -19,7 +19,7 @@ static RULES: LazyLock<BTreeMap<char, &str>> = LazyLock::new(|| {
 functions!(
     #[sql(14500 unaccent(TEXT) -> TEXT, Immutable)]
     fn unaccent(value: &str) -> Outcome {
-        Allowance::begin().spend(value.len() as u64)?;
+        WorkBudget::begin().spend(value.len() as u64)?;
         text(without_accents(value))
     }
 );

@@ -8,7 +8,7 @@ use shardforge_base::escape::{EscapeFault, without_escapes};
 
 use super::registry::{Outcome, invalid, text};
 use crate::datum::Datum;
-use crate::types::bounds::{Allowance, check_size};
+use crate::types::bounds::{WorkBudget, check_size};
 
 functions!(
     #[sql(4350 normalize(TEXT, TEXT) -> TEXT, Immutable, names(&["string", "form"]), defaults(&["NFC"]))]
@@ -39,7 +39,7 @@ functions!(
 );
 
 fn normalized<'a>(string: &'a str, form: &str) -> Result<Cow<'a, str>, SqlError> {
-    Allowance::begin().spend(string.bytes().filter(|byte| !byte.is_ascii()).count() as u64 / 4)?;
+    WorkBudget::begin().spend(string.bytes().filter(|byte| !byte.is_ascii()).count() as u64 / 4)?;
     let out = match form.to_ascii_uppercase().as_str() {
         "NFC" => ComposingNormalizer::new_nfc().normalize(string),
         "NFKC" => ComposingNormalizer::new_nfkc().normalize(string),

@@ -11,7 +11,7 @@ use super::string_format::shown;
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
-use crate::types::bounds::{Allowance, ArrayBuilder, check_size};
+use crate::types::bounds::{ArrayBuilder, WorkBudget, check_size};
 use crate::types::compound::Compound;
 use crate::types::type_table::oid;
 use crate::types::xml::path::{XPath, XmlPrefixes};
@@ -173,7 +173,7 @@ functions!(
                 "The array must be two-dimensional with length of the second axis equal to 2.",
             ));
         }
-        let path = XPath::parse(path, &prefixes(pairs)?, Allowance::begin())?;
+        let path = XPath::parse(path, &prefixes(pairs)?, WorkBudget::begin())?;
         let tree = parse(document.text())?;
         let mut items = ArrayBuilder::default();
         let run = XPathRun::new(&tree, 0);
@@ -183,7 +183,7 @@ functions!(
             _ if is_test => return Ok(Datum::Bool(true)),
             XPathValue::Nodes(nodes) => {
                 for at in nodes {
-                    run.allowance.spend(1)?;
+                    run.budget.spend(1)?;
                     items.push(datum(&tree.markup(at)?)?)?;
                 }
             }
@@ -204,9 +204,9 @@ functions!(
     ) -> SetOutcome {
         let Some(document) = document else { return Ok(Box::new(std::iter::empty())) };
         let prefixes = prefixes(Some(pairs))?;
-        let allowance = Allowance::begin();
+        let budget = WorkBudget::begin();
         let read = |path: &Datum, what: &str| match path.as_str() {
-            Some(path) => XPath::parse(path, &prefixes, allowance),
+            Some(path) => XPath::parse(path, &prefixes, budget),
             None => Err(error("22004", &format!("{what} filter expression must not be null"))),
         };
         let rows = read(path, "row")?;
@@ -302,7 +302,7 @@ fn column(tree: &XmlTree, run: &XPathRun<'_>, path: &XPath, mode: &str) -> Outco
     let found = match (run.value(path)?, mode) {
         (XPathValue::Nodes(nodes), _) if nodes.is_empty() => return Ok(Datum::Null),
         (XPathValue::Nodes(nodes), "xml") => {
-            let markup = |at| run.allowance.spend(1).and_then(|()| tree.markup(at));
+            let markup = |at| run.budget.spend(1).and_then(|()| tree.markup(at));
             nodes.into_iter().map(markup).collect::<Result<String, _>>()?
         }
         (XPathValue::Nodes(nodes), _) if 1 < nodes.len() => {

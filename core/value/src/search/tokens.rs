@@ -13,7 +13,7 @@ use icu_properties::CodePointMapData;
 use icu_properties::props::GeneralCategory;
 use shardforge_base::error::SqlError;
 
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 
 /// Number of characters that are read for one unit of work.
 const READS_PER_UNIT: u64 = 32;
@@ -31,11 +31,11 @@ use TokenClass::*;
 /// Returns all tokens of a text. Fails with 54001 if too many of them begin like a long token of another kind.
 pub(crate) fn tokens(text: &str) -> Result<Vec<(TokenClass, &str)>, SqlError> {
     let mut scanner = Scanner { text, ..Scanner::default() };
-    let allowance = Allowance::begin();
+    let budget = WorkBudget::begin();
     while let Some(first) = scanner.at(scanner.start) {
         scanner.next_token(first);
         let reads = scanner.reads.replace(scanner.reads.get() % READS_PER_UNIT);
-        allowance.spend(reads / READS_PER_UNIT)?;
+        budget.spend(reads / READS_PER_UNIT)?;
     }
     Ok(scanner.found)
 }

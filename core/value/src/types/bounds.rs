@@ -24,13 +24,13 @@ pub fn check_size(len: usize) -> Result<(), SqlError> {
 
 /// Limits the work of one function call.
 #[derive(Clone, Copy, Debug)]
-pub struct Allowance {
+pub struct WorkBudget {
     /// The value of [`work::total`] at which the call has to stop.
     end: u64,
 }
 
-impl Allowance {
-    /// Starts the allowance of a call.
+impl WorkBudget {
+    /// Starts the work budget of a call.
     pub fn begin() -> Self {
         Self { end: work::total().saturating_add(limit::CALL_UNITS_MAX) }
     }
@@ -89,10 +89,10 @@ impl InputSize {
 pub(crate) fn collect_parts(
     values: impl Iterator<Item = Result<Datum, SqlError>>,
 ) -> Result<Vec<Datum>, SqlError> {
-    let allowance = Allowance::begin();
+    let budget = WorkBudget::begin();
     let mut parts = ArrayBuilder { items: Vec::with_capacity(values.size_hint().0), bytes: 0 };
     for value in values {
-        allowance.check(0)?;
+        budget.check(0)?;
         parts.push(value?)?;
     }
     Ok(parts.into_items())

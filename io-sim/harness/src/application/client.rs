@@ -14,7 +14,7 @@ use super::anomaly::{Answer, Exchange, Pass, TxnOutcome};
 use super::expression::{Variables, is_name_part};
 use super::script::{Script, Step, brief};
 use super::{Application, Experience, rehearsal};
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 use crate::optional_workloads::Setting;
 
 /// Errors that no fault and no other client causes: wrong syntax, names or types, and unsupported features.
@@ -94,7 +94,7 @@ impl User {
     fn abort(&self, checker: Checker, lines_below: usize, message: &str) -> Next {
         let script = &self.scripts[self.script];
         let line = script.steps[self.next - 1].0 + lines_below;
-        Judge::default().expect(false, checker, || script.source.mistake(line, message));
+        Reporter::default().expect(false, checker, || script.source.mistake(line, message));
         Next::Done
     }
 

@@ -4,7 +4,7 @@
 
 use shardforge_io_sim::host::{Host, Turn};
 
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Work units that take 5 ms.
 const UNITS_MAX: u64 = 50_000;
@@ -13,9 +13,9 @@ const UNITS_PER_MIB: u64 = 20_000;
 
 /// Checks the last input of a node. `row_bytes` is the size of the largest rows. It is allowed for every input,
 /// because a node may process a row that it already has in memory.
-pub fn check(judge: &Judge, host: &Host, row_bytes: usize) {
+pub fn check(reporter: &Reporter, host: &Host, row_bytes: usize) {
     let turn = Turn { bytes: host.last_turn.bytes.max(row_bytes), ..host.last_turn };
-    judge.expect(turn.units <= units_max(turn), Checker::ShortTurns, || {
+    reporter.expect(turn.units <= units_max(turn), Checker::ShortTurns, || {
         let ms = turn.units / 10_000;
         format!("{} was busy for {ms} ms with one input of {} bytes", host.id, turn.bytes)
     });

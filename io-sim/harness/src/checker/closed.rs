@@ -7,7 +7,7 @@ use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::node::Node;
 use shardforge_core::replica::replica::Replica;
 
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Checker of closed timestamps.
 #[derive(Debug, Default)]
@@ -18,13 +18,13 @@ pub struct ClosedChecker {
 
 impl ClosedChecker {
     /// Checks a replica of `node` that is in `term`.
-    pub fn check(&mut self, judge: &Judge, node: &Node, replica: &Replica, term: u64) {
+    pub fn check(&mut self, reporter: &Reporter, node: &Node, replica: &Replica, term: u64) {
         let id = node.id();
         let shard = replica.shard();
         let readable = replica.readable();
         let intent = replica.machine().oldest_prepared();
         let is_decided = intent.is_none_or(|at| *readable.end() < at);
-        judge.expect(is_decided, Checker::ClosedTimestamps, || {
+        reporter.expect(is_decided, Checker::ClosedTimestamps, || {
             format!("{id} reads {shard} at {readable:?}, and has an intent at {intent:?}")
         });
         let inherited = match self.shards.get(&shard) {
@@ -36,7 +36,7 @@ impl ClosedChecker {
         *closed = replica.closed_timestamp().unwrap_or_default().max(inherited).max(*closed);
         // A deposed leader cannot commit.
         if let Some(floor) = replica.commit_floor().filter(|_| term == *newest) {
-            judge.expect(*closed < floor, Checker::ClosedTimestamps, || {
+            reporter.expect(*closed < floor, Checker::ClosedTimestamps, || {
                 format!("{id} accepts commits in {shard} from {floor:?}, and {closed:?} is closed")
             });
         }

@@ -17,7 +17,7 @@ use shardforge_io_sim::host::Host;
 use shardforge_io_sim::shadow::{Durable, Shadow};
 
 use super::raft::index;
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Checker of durability.
 #[derive(Debug, Default)]
@@ -36,26 +36,26 @@ pub struct DurableChecker {
 
 impl DurableChecker {
     /// Checks the entries that became durable on a host since the last call.
-    pub fn journals(&mut self, judge: &Judge, host: &Host) {
+    pub fn journals(&mut self, reporter: &Reporter, host: &Host) {
         let read = self.read.entry(host.id).or_default();
         let journal = host.disk.shadow().journal();
         let news = journal.get(*read..).unwrap_or_default();
         *read = journal.len();
         for entry in news {
-            self.matching(judge, host.id, entry);
+            self.matching(reporter, host.id, entry);
         }
     }
 
-    fn matching(&mut self, judge: &Judge, id: NodeId, entry: &Durable) {
+    fn matching(&mut self, reporter: &Reporter, id: NodeId, entry: &Durable) {
         let Durable { shard, index, term, hash } = *entry;
         let known = *self.contents.entry((shard, term, index)).or_insert(hash);
-        judge.expect(known == hash, Checker::LogMatching, || {
+        reporter.expect(known == hash, Checker::LogMatching, || {
             format!("{id} made {shard} {term}.{index} durable with other bytes than another node")
         });
     }
 
     /// Checks the votes that a node granted since the last call.
-    pub fn votes(&mut self, judge: &Judge, host: &Host) {
+    pub fn votes(&mut self, reporter: &Reporter, host: &Host) {
         let (life, looked) = self.grants.entry(host.id).or_insert((host.life, 0));
         if *life != host.life {
             (*life, *looked) = (host.life, 0);
@@ -69,7 +69,7 @@ impl DurableChecker {
             if !ballot.committed && !is_replacement {
                 let first =
                     *self.granted.entry((host.member, *shard, ballot.term)).or_insert(ballot.node);
-                judge.expect(first == ballot.node, Checker::Monotony, || {
+                reporter.expect(first == ballot.node, Checker::Monotonicity, || {
                     format!(
                         "{} voted for {first} and then granted {ballot} in {shard}",
                         host.member
@@ -78,7 +78,7 @@ impl DurableChecker {
             }
             let began = self.began.get(&(host.id, *shard)).copied().flatten();
             let right = vote_is_durable(host.disk.shadow().vote(*shard), began, *ballot);
-            judge.expect(right, Checker::DurableVote, || {
+            reporter.expect(right, Checker::DurableVote, || {
                 let durable = host.disk.shadow().vote(*shard);
                 format!("{} granted {ballot} in {shard}, durable is {durable:?}", host.id)
             });
@@ -88,7 +88,7 @@ impl DurableChecker {
     /// Checks a replica that has just restarted.
     pub fn restarted(
         &mut self,
-        judge: &Judge,
+        reporter: &Reporter,
         host: &Host,
         shard: ShardId,
         status: &RaftStatus,
@@ -101,22 +101,22 @@ impl DurableChecker {
         }
         let shadow = host.disk.shadow();
         let is_alone = status.membership.membership.voter_ids().len() <= 1;
-        judge.expect(is_alone || !shadow.has_lost_entries(shard), Checker::Recovery, || {
+        reporter.expect(is_alone || !shadow.has_lost_entries(shard), Checker::Recovery, || {
             format!("{} votes in {shard}, and its recovery has removed durable entries", host.id)
         });
         let vote = shadow.vote(shard);
         let found = status.vote.map(|vote| vote.term);
-        judge.expect(vote.map(|vote| vote.term) <= found, Checker::Recovery, || {
+        reporter.expect(vote.map(|vote| vote.term) <= found, Checker::Recovery, || {
             format!("{} restarts {shard} with vote {found:?}, durable was {vote:?}", host.id)
         });
-        self.whole(judge, host, shard, status, committed);
+        self.whole(reporter, host, shard, status, committed);
     }
 
     /// Checks that a replica has all committed entries that were durable on its disk. Call it for a replica
     /// that may vote: after a restart, or after it has recovered from a damaged disk.
     pub fn whole(
         &self,
-        judge: &Judge,
+        reporter: &Reporter,
         host: &Host,
         shard: ShardId,
         status: &RaftStatus,
@@ -130,7 +130,7 @@ impl DurableChecker {
                 || node.term_at(shard, at).is_some()
         };
         let lost = committed.and_then(|committed| lost_entry(shadow, shard, committed, have));
-        judge.expect(lost.is_none(), Checker::Recovery, || {
+        reporter.expect(lost.is_none(), Checker::Recovery, || {
             format!(
                 "{} votes in {shard} without {lost:?}, which is committed and was durable here; its \
                  log ends at {:?}",
@@ -140,11 +140,11 @@ impl DurableChecker {
     }
 
     /// Checks the entry that a replica has just begun to count as durable on its own disk.
-    pub fn persisted(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
+    pub fn persisted(reporter: &Reporter, host: &Host, shard: ShardId, status: &RaftStatus) {
         let Some(at) = status.persisted.filter(|at| index(status.purged) < at.index) else {
             return;
         };
-        judge.expect(
+        reporter.expect(
             host.disk.shadow().holds(shard, at.index, at.term),
             Checker::DurableCommit,
             || format!("{} counts {shard} {at} as durable, and its disk lacks it", host.id),
@@ -154,7 +154,7 @@ impl DurableChecker {
     /// Checks an entry when the first node reports it as committed.
     pub fn committed(
         &self,
-        judge: &Judge,
+        reporter: &Reporter,
         hosts: &BTreeMap<NodeId, Host>,
         shard: ShardId,
         members: [&Membership; 2],
@@ -168,7 +168,7 @@ impl DurableChecker {
         let holders = logs.filter(|(_, shadow)| shadow.has_held(shard, index, term));
         let holders: BTreeSet<NodeId> = holders.map(|(node, _)| node).collect();
         let is_durable = members.iter().any(|members| members.is_quorum(&holders));
-        judge.expect(is_durable, Checker::DurableCommit, || {
+        reporter.expect(is_durable, Checker::DurableCommit, || {
             format!("{shard} {term}.{index} is called committed, only {holders:?} hold it")
         });
     }
@@ -216,8 +216,9 @@ mod tests {
 
     fn matches(entries: &[Durable]) -> bool {
         let mut checker = DurableChecker::default();
-        let judge = Judge::default();
-        let all = || entries.iter().for_each(|e| checker.matching(&judge, NodeId::machine(1), e));
+        let reporter = Reporter::default();
+        let all =
+            || entries.iter().for_each(|e| checker.matching(&reporter, NodeId::machine(1), e));
         match catch_unwind(AssertUnwindSafe(all)) {
             Ok(()) => true,
             Err(thrown) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::replica::replica::Replica;
 
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Checker of the locks that leaders pass on.
 #[derive(Debug, Default)]
@@ -16,12 +16,12 @@ pub struct HandoverChecker {
 
 impl HandoverChecker {
     /// Checks a replica of node `id` if it has begun to serve in `term`.
-    pub fn check(&mut self, judge: &Judge, id: NodeId, replica: &Replica, term: u64) {
+    pub fn check(&mut self, reporter: &Reporter, id: NodeId, replica: &Replica, term: u64) {
         let shard = replica.shard();
         let (last, kept) = self.served.get(&shard).copied().unwrap_or_default();
         if last < term && replica.is_serving() {
             let oldest = replica.oldest_lock_term().unwrap_or(term);
-            judge.expect(kept <= oldest, Checker::InheritedLocks, || {
+            reporter.expect(kept <= oldest, Checker::InheritedLocks, || {
                 format!("{id} has a lock of term {oldest} in {shard}, which the leader of term {last} lacked")
             });
             self.served.insert(shard, (term, oldest));

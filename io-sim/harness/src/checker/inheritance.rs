@@ -13,7 +13,7 @@ use shardforge_core::storage::port::Family;
 use shardforge_io_sim::host::Host;
 
 use super::converged::{check_trimmed, pairs_of};
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// The keys of a parent's state that its children must not have.
 const OWN_KEYS: [&[u8]; 2] = [b"retirement", b"freeze"];
@@ -21,7 +21,7 @@ const OWN_KEYS: [&[u8]; 2] = [b"retirement", b"freeze"];
 const INTENT: &[u8] = b"prepared/";
 
 /// Checks a replica that its node has never had before. Does nothing unless it was created from its parents.
-pub fn check(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
+pub fn check(reporter: &Reporter, host: &Host, shard: ShardId, status: &RaftStatus) {
     let Ok(store) = host.stores.store(shard) else { return };
     let Some(child) = machine(shard, store).filter(|_| status.since == 0) else { return };
     let Some(hashes) = child.inherited_hashes() else { return };
@@ -46,7 +46,7 @@ pub fn check(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
             let (checker, what) = check_trimmed(shard, store).err()?;
             (checker != Checker::Convergence).then_some(what)
         });
-        judge.expect(problem.is_none(), Checker::Inheritance, || {
+        reporter.expect(problem.is_none(), Checker::Inheritance, || {
             format!(
                 "{} has created {shard} from {parent}: {}",
                 host.id,

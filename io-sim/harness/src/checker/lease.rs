@@ -10,7 +10,7 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::raft::{RaftStatus, Role};
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Checker of leader leases.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl LeaseChecker {
     /// Checks the leases of all other replicas if this replica has just become leader.
     pub fn check(
         &mut self,
-        judge: &Judge,
+        reporter: &Reporter,
         hosts: &BTreeMap<NodeId, Host>,
         id: NodeId,
         shard: ShardId,
@@ -41,7 +41,7 @@ impl LeaseChecker {
         };
         let others = hosts.values().filter(|host| host.id != id);
         let reader = overlap(others.map(|host| (host.id, alone(host))));
-        judge.expect(reader.is_none(), Checker::Lease, || {
+        reporter.expect(reader.is_none(), Checker::Lease, || {
             format!("{id} leads {shard} in term {}, {reader:?} still reads alone", status.term)
         });
 
@@ -58,7 +58,7 @@ impl LeaseChecker {
                     && node.reads_alone(*other, host.clock.now(truth).mono)
             };
             let ancestor = node.raft_status().into_iter().map(|(other, _)| other).find(serves);
-            judge.expect(ancestor.is_none(), Checker::Lease, || {
+            reporter.expect(ancestor.is_none(), Checker::Lease, || {
                 format!(
                     "{id} leads {shard}, and {} still serves its hashes in {ancestor:?}",
                     host.id

@@ -13,7 +13,7 @@ use shardforge_core::replica::machine::Machine;
 use shardforge_core::storage::port::Family;
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Checker of purged logs.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub struct PurgeChecker {
 
 impl PurgeChecker {
     /// Checks the shards of a node whose logs were purged further since the last call.
-    pub fn check(&mut self, judge: &Judge, host: &Host) {
+    pub fn check(&mut self, reporter: &Reporter, host: &Host) {
         let shadow = host.disk.shadow();
         let is_same =
             |(life, purges, _): &(u64, u64, _)| (*life, *purges) == (host.life, shadow.purges());
@@ -47,7 +47,7 @@ impl PurgeChecker {
             }
             let applied = Machine::applied_of(&store.durable_pairs(Family::Meta));
             let flushed = applied.ok().and_then(|state| state.position).map(|last| last.index);
-            judge.expect(is_covered(purged, flushed), Checker::PurgedIsFlushed, || {
+            reporter.expect(is_covered(purged, flushed), Checker::PurgedIsFlushed, || {
                 format!(
                     "{} purged {shard} to {purged}, its store is flushed to {flushed:?}",
                     host.id

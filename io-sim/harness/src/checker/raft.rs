@@ -15,7 +15,7 @@ use shardforge_core::raft::{RaftStatus, Role};
 use shardforge_core::storage::log::LogPosition;
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// The history of one group.
 #[derive(Debug, Default)]
@@ -35,8 +35,8 @@ pub struct RaftChecker {
 }
 
 /// The current and the previous status of one replica.
-struct Look<'a> {
-    judge: &'a Judge,
+struct Observation<'a> {
+    reporter: &'a Reporter,
     shard: ShardId,
     node: NodeId,
     life: u64,
@@ -53,19 +53,20 @@ impl RaftChecker {
     /// Checks one replica. Returns the index and term of each entry that is newly committed.
     pub fn check(
         &mut self,
-        judge: &Judge,
+        reporter: &Reporter,
         host: &Host,
         shard: ShardId,
         old: Option<&(u64, RaftStatus)>,
         status: &RaftStatus,
     ) -> Vec<(u64, u64)> {
         let group = self.groups.entry(shard).or_default();
-        let look = Look { judge, shard, node: host.member, life: host.life, old, status };
-        look.order();
-        look.monotony();
-        group.election_safety(&look);
+        let observation =
+            Observation { reporter, shard, node: host.member, life: host.life, old, status };
+        observation.order();
+        observation.monotonicity();
+        group.election_safety(&observation);
         let term_at = |index| host.node.as_ref()?.term_at(shard, index);
-        group.committed_agrees(&look, term_at)
+        group.committed_agrees(&observation, term_at)
     }
 
     /// Returns the terms of all committed indexes of a group.
@@ -74,13 +75,13 @@ impl RaftChecker {
     }
 }
 
-impl Look<'_> {
+impl Observation<'_> {
     fn order(&self) {
         let Self { shard, node, status, .. } = self;
         let purged = index(status.purged);
         let applied = index(status.applied);
         let committed = index(status.committed);
-        self.judge.expect(purged <= applied, Checker::IndexOrder, || {
+        self.reporter.expect(purged <= applied, Checker::IndexOrder, || {
             format!("{node} has purged {shard} to {purged}, applied to {applied}")
         });
         // A group reports no commit index until its task has run. Its store has the entries of an earlier process.
@@ -88,40 +89,42 @@ impl Look<'_> {
             && self
                 .old
                 .is_none_or(|(life, old)| *life != self.life || old.applied == status.applied);
-        self.judge.expect(is_opening || applied <= committed, Checker::IndexOrder, || {
+        self.reporter.expect(is_opening || applied <= committed, Checker::IndexOrder, || {
             format!("{node} has applied {shard} to {applied}, committed is {committed}")
         });
     }
 
-    fn monotony(&self) {
+    fn monotonicity(&self) {
         let Some((life, old)) = self.old else { return };
         let Self { shard, node, status, .. } = self;
         if *life != self.life {
             return; // the durability checker covers restarts
         }
         let ballot = |status: &RaftStatus| status.vote.map(|vote| vote.term);
-        self.judge.expect(ballot(old) <= ballot(status), Checker::Monotony, || {
+        self.reporter.expect(ballot(old) <= ballot(status), Checker::Monotonicity, || {
             format!("the vote of {node} in {shard} went from {:?} to {:?}", old.vote, status.vote)
         });
-        self.judge.expect(index(old.applied) <= index(status.applied), Checker::Monotony, || {
-            format!("{node} applied {shard} to {:?}, now {:?}", old.applied, status.applied)
-        });
+        self.reporter.expect(
+            index(old.applied) <= index(status.applied),
+            Checker::Monotonicity,
+            || format!("{node} applied {shard} to {:?}, now {:?}", old.applied, status.applied),
+        );
         let went_on = index(old.committed) <= index(status.committed);
-        self.judge.expect(went_on, Checker::Monotony, || {
+        self.reporter.expect(went_on, Checker::Monotonicity, || {
             format!("{node} committed {shard} to {:?}, now {:?}", old.committed, status.committed)
         });
     }
 }
 
 impl Group {
-    fn election_safety(&mut self, look: &Look<'_>) {
-        let Look { judge, shard, node, life, status, .. } = look;
+    fn election_safety(&mut self, observation: &Observation<'_>) {
+        let Observation { reporter, shard, node, life, status, .. } = observation;
         if status.role != Role::Leader {
             return;
         }
         let term = status.term;
         let (leader, first_life) = *self.leaders.entry(term).or_insert((*node, *life));
-        judge.expect((leader, first_life) == (*node, *life), Checker::ElectionSafety, || {
+        reporter.expect((leader, first_life) == (*node, *life), Checker::ElectionSafety, || {
             format!(
                 "{leader} (incarnation {first_life}) and {node} (incarnation {life}) both lead {shard} in \
                  term {term}"
@@ -130,7 +133,7 @@ impl Group {
         // The leader's log must reach beyond all entries that were committed in earlier terms.
         let last = index(status.last_log);
         let missing = self.commit_terms.range(last + 1..).find(|(_, of)| **of < term);
-        judge.expect(missing.is_none(), Checker::LeaderCompleteness, || {
+        reporter.expect(missing.is_none(), Checker::LeaderCompleteness, || {
             format!(
                 "{node} leads {shard} in term {term} with a log to {last}, committed was {missing:?}"
             )
@@ -139,7 +142,7 @@ impl Group {
 
     fn committed_agrees(
         &mut self,
-        look: &Look<'_>,
+        observation: &Observation<'_>,
         term_at: impl Fn(u64) -> Option<u64>,
     ) -> Vec<(u64, u64)> {
         // Returns one more than the last committed index, because the first entry has index 0.
@@ -151,35 +154,35 @@ impl Group {
         };
         // If neither the log's end nor the commit index has changed, no earlier entry has changed.
         let same = |old: &RaftStatus| {
-            let now = look.status;
+            let now = observation.status;
             (old.last_log, old.committed, old.applied) == (now.last_log, now.committed, now.applied)
         };
-        if look.old.is_some_and(|(life, old)| *life == look.life && same(old)) {
+        if observation.old.is_some_and(|(life, old)| *life == observation.life && same(old)) {
             return Vec::new();
         }
         // The purge of the log follows the installation of a snapshot. Until then the log may have entries of a lost term.
-        let RaftStatus { applied, snapshot, role, .. } = *look.status;
+        let RaftStatus { applied, snapshot, role, .. } = *observation.status;
         let is_replaced = applied.is_some_and(|at| term_at(at.index) != Some(at.term));
         if is_replaced && applied == snapshot && role != Role::Leader {
             return Vec::new();
         }
-        let from = look.old.map_or(0, |(_, old)| end(old).saturating_sub(8));
+        let from = observation.old.map_or(0, |(_, old)| end(old).saturating_sub(8));
         let mut news = Vec::new();
-        for index in from..end(look.status) {
+        for index in from..end(observation.status) {
             let Some(term) = term_at(index) else { continue };
             // The log of a child begins after an entry of its parent.
             let is_inherited = self.committed.keys().next().is_none_or(|first| index < *first);
-            if look.status.purged.is_some_and(|at| at.index == index) && is_inherited {
+            if observation.status.purged.is_some_and(|at| at.index == index) && is_inherited {
                 continue;
             }
             let agreed = *self.committed.entry(index).or_insert_with(|| {
                 news.push((index, term));
-                let newest = look.status.committed.max(look.status.applied);
+                let newest = observation.status.committed.max(observation.status.applied);
                 self.commit_terms.insert(index, newest.map_or(term, |at| at.term));
                 term
             });
-            look.judge.expect(agreed == term, Checker::StateMachineSafety, || {
-                let Look { shard, node, .. } = look;
+            observation.reporter.expect(agreed == term, Checker::StateMachineSafety, || {
+                let Observation { shard, node, .. } = observation;
                 format!("{shard} index {index} was committed in term {agreed}, {node} has {term}")
             });
         }
@@ -227,25 +230,25 @@ mod tests {
         Seen { machine, life: 1, status, log: log.to_vec() }
     }
 
-    fn verdict(looks: &[Seen]) -> Option<Checker> {
-        let judge = Judge::default();
+    fn verdict(observations: &[Seen]) -> Option<Checker> {
+        let reporter = Reporter::default();
         let mut group = Group::default();
         let mut old = BTreeMap::new();
         let thrown = catch_unwind(AssertUnwindSafe(|| {
-            for seen in looks {
-                let look = Look {
-                    judge: &judge,
+            for seen in observations {
+                let observation = Observation {
+                    reporter: &reporter,
                     shard: S,
                     node: NodeId::machine(seen.machine),
                     life: seen.life,
                     old: old.get(&seen.machine),
                     status: &seen.status,
                 };
-                look.order();
-                look.monotony();
-                group.election_safety(&look);
+                observation.order();
+                observation.monotonicity();
+                group.election_safety(&observation);
                 let log = &seen.log;
-                group.committed_agrees(&look, |index| {
+                group.committed_agrees(&observation, |index| {
                     log.get(usize::try_from(index.checked_sub(1)?).ok()?).copied()
                 });
                 old.insert(seen.machine, (seen.life, seen.status.clone()));
@@ -275,9 +278,9 @@ mod tests {
         greedy.status.purged = at(1, 2);
         assert_eq!(verdict(&[greedy]), Some(Checker::IndexOrder), "purged before applied");
         let back = [seen(1, 1, Follower, &[1, 1], 2), seen(1, 1, Follower, &[1, 1], 1)];
-        assert_eq!(verdict(&back), Some(Checker::Monotony), "committed went back");
+        assert_eq!(verdict(&back), Some(Checker::Monotonicity), "committed went back");
         let older = [seen(1, 4, Follower, &[], 0), seen(1, 3, Follower, &[], 0)];
-        assert_eq!(verdict(&older), Some(Checker::Monotony), "the vote went back");
+        assert_eq!(verdict(&older), Some(Checker::Monotonicity), "the vote went back");
     }
 
     #[test]

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use crate::finding::{Checker, Violation};
-use crate::history::{Clearing, Look, RowChange, Span, TableHistory, TxnOutcome};
+use crate::history::{Clearing, Observation, RowChange, Span, TableHistory, TxnOutcome};
 
 /// The changes of each row in order, by table and id.
 type Changes<'a> = BTreeMap<(u32, u64), Vec<&'a RowChange>>;
@@ -27,28 +27,35 @@ pub fn check(history: &TableHistory) -> Result<(), Violation> {
     for change in &history.changes {
         changes.entry((change.table, change.id)).or_default().push(change);
     }
-    history.looks.iter().try_for_each(|look| check_look(look, &changes, &history.clearings))
+    history
+        .observations
+        .iter()
+        .try_for_each(|observation| check_observation(observation, &changes, &history.clearings))
 }
 
-fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<(), Violation> {
-    let table = look.table;
+fn check_observation(
+    observation: &Observation,
+    changes: &Changes<'_>,
+    all: &[Clearing],
+) -> Result<(), Violation> {
+    let table = observation.table;
     let clearings: Vec<&Clearing> = all.iter().filter(|c| c.table == table).collect();
     let seen = |checker, what: &str, id: u64| {
         let changes = changes.get(&(table, id));
         let what = format!(
             "row {id} of table {table} {what} for a read of {:?}, which saw {:?}; its changes are \
              {changes:?}, removals of all rows {clearings:?}",
-            look.span,
-            look.rows.get(&id)
+            observation.span,
+            observation.rows.get(&id)
         );
         Err(Violation::new(checker, what))
     };
 
     // Each row that the read saw must come from a change that could be visible at that time.
-    for (id, row) in &look.rows {
+    for (id, row) in &observation.rows {
         let changes = changes.get(&(table, *id)).map(Vec::as_slice).unwrap_or_default();
         let mut written = (0..changes.len()).filter(|at| changes[*at].row == Some(*row));
-        if !written.any(|at| may_show(look.span, changes, at, &clearings)) {
+        if !written.any(|at| may_show(observation.span, changes, at, &clearings)) {
             return seen(
                 Checker::OnlyCommittedWrites,
                 "has a value that is gone or was never there",
@@ -58,12 +65,12 @@ fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<()
     }
 
     // Each row that must exist during the whole read must have been seen.
-    let ids = match look.only {
+    let ids = match observation.only {
         Some(id) => (table, id)..=(table, id),
         None => (table, 0)..=(table, u64::MAX),
     };
     for ((_, id), changes) in changes.range(ids) {
-        if !look.rows.contains_key(id) && must_exist(look.span, changes, &clearings) {
+        if !observation.rows.contains_key(id) && must_exist(observation.span, changes, &clearings) {
             return seen(Checker::AcknowledgedWrites, "is missing", *id);
         }
     }
@@ -128,8 +135,8 @@ mod tests {
         b: Option<u64>,
     ) -> Option<Checker> {
         let rows = b.map(|b| (7, Row { b, c: 0 })).into_iter().collect();
-        let looks = vec![Look { table: 0, span: span(100, 110), only: None, rows }];
-        let history = TableHistory { changes, clearings, looks, disagreements: Vec::new() };
+        let observations = vec![Observation { table: 0, span: span(100, 110), only: None, rows }];
+        let history = TableHistory { changes, clearings, observations, disagreements: Vec::new() };
         check(&history).err().map(|violation| violation.checker)
     }
 

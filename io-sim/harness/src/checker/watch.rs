@@ -13,7 +13,7 @@ use super::lease::LeaseChecker;
 use super::purged::PurgeChecker;
 use super::raft::RaftChecker;
 use super::{busy, inheritance};
-use crate::finding::{Checker, Judge};
+use crate::finding::{Checker, Reporter};
 
 /// Closed timestamps rise without a change in Raft. So all replicas of a node are checked once in so many inputs.
 const CLOSED_EVERY: u64 = 100;
@@ -21,7 +21,7 @@ const CLOSED_EVERY: u64 = 100;
 /// The checkers that run after each input.
 #[derive(Debug)]
 pub struct Watch {
-    judge: Judge,
+    reporter: Reporter,
     /// Size of the largest rows, or 0 if rows are small.
     row_bytes: usize,
     raft: RaftChecker,
@@ -37,9 +37,9 @@ pub struct Watch {
 
 impl Watch {
     /// Creates the checkers. `row_bytes` is the size of the largest rows, or 0 if rows are small.
-    pub fn new(judge: Judge, row_bytes: usize) -> Self {
+    pub fn new(reporter: Reporter, row_bytes: usize) -> Self {
         Self {
-            judge,
+            reporter,
             row_bytes,
             raft: RaftChecker::default(),
             durable: DurableChecker::default(),
@@ -56,10 +56,10 @@ impl Watch {
     pub fn look(&mut self, hosts: &BTreeMap<NodeId, Host>, id: NodeId) {
         let Some(host) = hosts.get(&id) else { return };
         let Some(node) = &host.node else { return };
-        busy::check(&self.judge, host, self.row_bytes);
-        self.purge.check(&self.judge, host);
-        self.durable.journals(&self.judge, host);
-        self.durable.votes(&self.judge, host);
+        busy::check(&self.reporter, host, self.row_bytes);
+        self.purge.check(&self.reporter, host);
+        self.durable.journals(&self.reporter, host);
+        self.durable.votes(&self.reporter, host);
         let seen = |shard| {
             let (life, status) = self.seen.get(&(shard, host.member))?;
             (*life == host.life).then_some(status)
@@ -69,39 +69,39 @@ impl Watch {
         for (shard, status) in node.raft_changes(seen) {
             let mut old = self.seen.get(&(shard, host.member));
             if old.is_none() {
-                inheritance::check(&self.judge, host, shard, &status);
+                inheritance::check(&self.reporter, host, shard, &status);
             }
             // The node has removed its replica and created another one.
             if let Some((_, old)) = old.take_if(|(_, old)| old.since != status.since) {
                 let [before, after] = [old, &status].map(|status| (status.term, status.since));
-                self.judge.expect(before.0 <= after.0 && before.1 < after.1, Checker::Monotony, || {
+                self.reporter.expect(before.0 <= after.0 && before.1 < after.1, Checker::Monotonicity, || {
                     format!("{id} had term and membership {before:?} in {shard}, its new replica {after:?}")
                 });
             }
             // After a restart, or when the replica is trusted again, check what its log has kept.
             let committed = self.raft.committed(shard);
             match old.filter(|(life, _)| *life == host.life) {
-                None => self.durable.restarted(&self.judge, host, shard, &status, committed),
+                None => self.durable.restarted(&self.reporter, host, shard, &status, committed),
                 Some((_, old)) if !old.trusted && status.trusted => {
-                    self.durable.whole(&self.judge, host, shard, &status, committed);
+                    self.durable.whole(&self.reporter, host, shard, &status, committed);
                 }
                 Some(_) => {}
             }
             if old.is_some_and(|(life, old)| *life == host.life && old.persisted < status.persisted)
             {
-                DurableChecker::persisted(&self.judge, host, shard, &status);
+                DurableChecker::persisted(&self.reporter, host, shard, &status);
             }
-            let news = self.raft.check(&self.judge, host, shard, old, &status);
+            let news = self.raft.check(&self.reporter, host, shard, old, &status);
             // The leader may have begun the next change of the members in the same step.
             let members = [&status, old.map_or(&status, |(_, old)| old)];
             let members = members.map(|status| &status.membership.membership);
             for (index, term) in news {
-                self.durable.committed(&self.judge, hosts, shard, members, index, term);
+                self.durable.committed(&self.reporter, hosts, shard, members, index, term);
             }
-            self.lease.check(&self.judge, hosts, id, shard, &status);
+            self.lease.check(&self.reporter, hosts, id, shard, &status);
             if let Some(replica) = node.replica(shard) {
-                self.closed.check(&self.judge, node, &replica, status.term);
-                self.handover.check(&self.judge, id, &replica, status.term);
+                self.closed.check(&self.reporter, node, &replica, status.term);
+                self.handover.check(&self.reporter, id, &replica, status.term);
             }
             self.seen.insert((shard, host.member), (host.life, status));
         }
@@ -111,7 +111,7 @@ impl Watch {
         if self.inputs.is_multiple_of(CLOSED_EVERY) {
             for (shard, status) in node.raft_status() {
                 if let Some(replica) = node.replica(shard) {
-                    self.closed.check(&self.judge, node, &replica, status.term);
+                    self.closed.check(&self.reporter, node, &replica, status.term);
                 }
             }
         }

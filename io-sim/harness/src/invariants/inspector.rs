@@ -28,7 +28,7 @@ use super::model::{Model, Verdict, ensure};
 use super::reads::Origin;
 use super::stores::applied_index;
 use crate::checker::converged::pairs_of;
-use crate::finding::{Checker, Judge, Violation};
+use crate::finding::{Checker, Reporter, Violation};
 
 /// Each input of a node pays for the comparison of so many versions. So the share of these checks in a run is constant.
 const VERSIONS_PER_INPUT: usize = 4;
@@ -61,8 +61,8 @@ struct Process {
 }
 
 /// Checks all nodes of a world from now on. The cluster must not be initialized yet.
-pub fn watch(world: &mut World, judge: &Judge) {
-    let judge = judge.clone();
+pub fn watch(world: &mut World, reporter: &Reporter) {
+    let reporter = reporter.clone();
     let shared = Rc::<Shared>::default();
     let mut processes = BTreeMap::<NodeId, (u64, Rc<Process>)>::new();
     world.observe(Box::new(move |hosts, id| {
@@ -85,7 +85,7 @@ pub fn watch(world: &mut World, judge: &Judge) {
         }
         process.after_input(host, node);
         if let Some(Violation { checker, what }) = &*shared.violation.borrow() {
-            judge.expect(false, *checker, || what.clone());
+            reporter.expect(false, *checker, || what.clone());
         }
     }));
 }
@@ -340,7 +340,7 @@ impl Inspector for Process {
     fn asked(&self, node: NodeId, number: u64) {
         self.check("a request", |model| {
             let last = model.last_requests.insert(node, number).unwrap_or(0);
-            ensure!(last < number, Monotony, "its number {number} follows {last}");
+            ensure!(last < number, Monotonicity, "its number {number} follows {last}");
             Ok(())
         });
     }

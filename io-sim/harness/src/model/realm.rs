@@ -14,7 +14,7 @@ use super::order::search;
 use super::state::{Sentence, Tables, Verb};
 use super::terms::{Drawing, one_of};
 use super::transactions::{Agenda, Guarantee, audit, overwrite, single_query};
-use crate::finding::{Checker, Judge, Violation};
+use crate::finding::{Checker, Reporter, Violation};
 use crate::history::{Span, TxnOutcome};
 use crate::optional_workloads::{Extra, Setting};
 use crate::retry::{retry, wait};
@@ -171,7 +171,11 @@ fn visit(world: &mut World, realm: &Rc<RefCell<Realm>>) -> bool {
 /// # Errors
 ///
 /// The first violation of a checker that is not muted.
-pub(crate) fn check(realms: &Realms, judge: &Judge, world: &mut World) -> Result<(), Violation> {
+pub(crate) fn check(
+    realms: &Realms,
+    reporter: &Reporter,
+    world: &mut World,
+) -> Result<(), Violation> {
     for realm in realms {
         let extra = realm.borrow().extra;
         let indexes = format!(
@@ -188,7 +192,7 @@ pub(crate) fn check(realms: &Realms, judge: &Judge, world: &mut World) -> Result
         ];
         for (checker, what) in findings {
             let Some(what) = what else { continue };
-            judge.hear(Err(Violation::new(checker, format!("{what}\n  {}", realm.schema))))?;
+            reporter.filter(Err(Violation::new(checker, format!("{what}\n  {}", realm.schema))))?;
         }
     }
     Ok(())

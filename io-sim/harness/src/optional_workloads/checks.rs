@@ -10,8 +10,8 @@ use crate::checker::{
     locks as locks_check, notify as notify_check, numbers as numbers_check, tables,
     upserts as upserts_check,
 };
-use crate::finding::{Checker, Judge, Violation};
-use crate::history::{History, Look, Span, TxnOutcome};
+use crate::finding::{Checker, Reporter, Violation};
+use crate::history::{History, Observation, Span, TxnOutcome};
 use crate::retry::{ATTEMPT, retry};
 use crate::scenario::id;
 use crate::workload::backups::BackupsClient;
@@ -29,22 +29,22 @@ impl Extra {
     /// The first violation of a checker that is not muted.
     pub fn check(
         self,
-        judge: &Judge,
+        reporter: &Reporter,
         world: &mut World,
         history: &History,
     ) -> Result<(), Violation> {
         match self {
-            Self::Schema => check_tables(judge, world, history, schema::TABLES),
-            Self::Numbers => judge.hear(numbers_check::check(&history.numbers)),
-            Self::Online => check_builds(judge, world, history),
-            Self::Heap => check_tables(judge, world, history, schema::HEAPS),
-            Self::Savepoints => check_tables(judge, world, history, savepoints::TABLES),
-            Self::Large => check_large(judge, world, history),
-            Self::Locks => judge.hear(locks_check::check(&history.increments)),
+            Self::Schema => check_tables(reporter, world, history, schema::TABLES),
+            Self::Numbers => reporter.filter(numbers_check::check(&history.numbers)),
+            Self::Online => check_builds(reporter, world, history),
+            Self::Heap => check_tables(reporter, world, history, schema::HEAPS),
+            Self::Savepoints => check_tables(reporter, world, history, savepoints::TABLES),
+            Self::Large => check_large(reporter, world, history),
+            Self::Locks => reporter.filter(locks_check::check(&history.increments)),
             Self::Notify => {
                 let rows = retry(world, &[notify::read_all()])?;
                 let committed = rows.iter().map(|row| id(row)).collect();
-                judge.hear(notify_check::check(&history.calls, &committed))
+                reporter.filter(notify_check::check(&history.calls, &committed))
             }
             Self::Upserts => {
                 let (counts, claims) = upserts::read_all();
@@ -53,42 +53,47 @@ impl Extra {
                     counters.extend(numbers_by_id(&retry(world, &[query])?));
                 }
                 let owners = numbers_by_id(&retry(world, &[claims])?);
-                judge.hear(upserts_check::check(&history.upserts, &counters, &owners))
+                reporter.filter(upserts_check::check(&history.upserts, &counters, &owners))
             }
             Self::References => {
                 let mut last = retry(world, &[references::orphans()])?;
                 last.extend(retry(world, &[orphans::AUDIT.to_owned()])?);
-                judge.admit(
+                reporter.admit(
                     history.orphans.is_empty() && last.is_empty(),
                     Checker::References,
                     || format!("{}; at the end {last:?}", history.orphans.join("; ")),
                 )
             }
-            Self::Roles | Self::Heavy | Self::Stale | Self::Dependents | Self::Operators => judge
-                .admit(history.wrong_answers.is_empty(), Checker::Answers, || {
+            Self::Roles | Self::Heavy | Self::Stale | Self::Dependents | Self::Operators => {
+                reporter.admit(history.wrong_answers.is_empty(), Checker::Answers, || {
                     history.wrong_answers.join("; ")
-                }),
-            Self::Spills => check_audits(judge, world, history, bulk::WAYS.map(bulk::audit)),
-            Self::Api => check_audits(judge, world, history, [api::AUDIT.to_owned()])
-                .and_then(|()| judge.hear(api::check_idle(world))),
-            Self::Analytics => check_audits(judge, world, history, analytics::audits()),
+                })
+            }
+            Self::Spills => check_audits(reporter, world, history, bulk::WAYS.map(bulk::audit)),
+            Self::Api => check_audits(reporter, world, history, [api::AUDIT.to_owned()])
+                .and_then(|()| reporter.filter(api::check_idle(world))),
+            Self::Analytics => check_audits(reporter, world, history, analytics::audits()),
             Self::Backups => {
-                judge.hear(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
+                reporter.filter(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
             }
-            Self::Blobs => check_audits(judge, world, history, blobs::AUDITS.map(String::from)),
-            Self::Changes => check_audits(judge, world, history, changes::AUDITS.map(String::from))
-                .and_then(|()| judge.hear(subscriber::check(world))),
+            Self::Blobs => check_audits(reporter, world, history, blobs::AUDITS.map(String::from)),
+            Self::Changes => {
+                check_audits(reporter, world, history, changes::AUDITS.map(String::from))
+                    .and_then(|()| reporter.filter(subscriber::check(world)))
+            }
             Self::Partitions => {
-                check_audits(judge, world, history, partitions::AUDITS.map(String::from))
+                check_audits(reporter, world, history, partitions::AUDITS.map(String::from))
             }
-            Self::Stamps => check_audits(judge, world, history, stamps::AUDITS.map(String::from)),
+            Self::Stamps => {
+                check_audits(reporter, world, history, stamps::AUDITS.map(String::from))
+            }
             Self::Definitions => {
-                check_audits(judge, world, history, definitions::AUDITS.map(String::from))
+                check_audits(reporter, world, history, definitions::AUDITS.map(String::from))
             }
-            Self::Templates => check_audits(judge, world, history, []),
-            Self::Tpcc => check_audits(judge, world, history, tpcc::audits()),
-            Self::Vectors => check_audits(judge, world, history, [vectors::audit("[3,4]", 4)]),
-            Self::Routines => check_routines(judge, world, history),
+            Self::Templates => check_audits(reporter, world, history, []),
+            Self::Tpcc => check_audits(reporter, world, history, tpcc::audits()),
+            Self::Vectors => check_audits(reporter, world, history, [vectors::audit("[3,4]", 4)]),
+            Self::Routines => check_routines(reporter, world, history),
             _ => Ok(()),
         }
     }
@@ -102,7 +107,7 @@ fn numbers_by_id(rows: &Rows) -> BTreeMap<u64, i64> {
 
 /// Checks that every small table accepts writes and that its indexes agree with the table.
 fn check_tables(
-    judge: &Judge,
+    reporter: &Reporter,
     world: &mut World,
     history: &History,
     numbers: Range<u32>,
@@ -113,7 +118,7 @@ fn check_tables(
         let insert = format!("INSERT INTO small{table} VALUES {values}");
         let delete = format!("DELETE FROM small{table} WHERE 1000 <= c + 0");
         let written = retry(world, &[schema::create(table), insert, delete]);
-        judge.admit(written.is_ok(), Checker::Fences, || {
+        reporter.admit(written.is_ok(), Checker::Fences, || {
             format!("table {table} takes no writes: {written:?}")
         })?;
         // Dropping the index that the query used makes the next query use another one.
@@ -124,7 +129,9 @@ fn check_tables(
                 let read = [retry(world, &[by_index])?, retry(world, &[by_table])?];
                 let span = Span { client: 0, began, ended: world.now() };
                 match schema::compare(&read) {
-                    Ok(rows) => seen.looks.push(Look { table, span, only: None, rows }),
+                    Ok(rows) => {
+                        seen.observations.push(Observation { table, span, only: None, rows })
+                    }
                     Err(what) => {
                         let what = format!("at the end, table {table} by column {column}: {what}");
                         seen.disagreements.push(what);
@@ -134,11 +141,15 @@ fn check_tables(
             retry(world, &[format!("DROP INDEX IF EXISTS {index}")])?;
         }
     }
-    judge.hear(tables::check(&seen))
+    reporter.filter(tables::check(&seen))
 }
 
 /// Checks that all builds end within half a minute, and then their tables.
-fn check_builds(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
+fn check_builds(
+    reporter: &Reporter,
+    world: &mut World,
+    history: &History,
+) -> Result<(), Violation> {
     let running = "SELECT index_relid::regclass, phase FROM pg_stat_progress_create_index";
     for _ in 0..30 {
         if retry(world, &[running.to_owned()])?.is_empty() {
@@ -146,41 +157,47 @@ fn check_builds(judge: &Judge, world: &mut World, history: &History) -> Result<(
         }
         world.run_for(std::time::Duration::from_secs(1));
     }
-    check_audits(judge, world, history, [running, schema::ONLINE_AUDIT].map(str::to_owned))?;
-    check_tables(judge, world, history, schema::ONLINE)
+    check_audits(reporter, world, history, [running, schema::ONLINE_AUDIT].map(str::to_owned))?;
+    check_tables(reporter, world, history, schema::ONLINE)
 }
 
 /// Checks that no audit has a row, and that each committed transfer has written its receipt once.
-fn check_routines(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
-    check_audits(judge, world, history, routines::audits())?;
+fn check_routines(
+    reporter: &Reporter,
+    world: &mut World,
+    history: &History,
+) -> Result<(), Violation> {
+    check_audits(reporter, world, history, routines::audits())?;
     let counts = numbers_by_id(&retry(world, &[routines::RECEIPTS.to_owned()])?);
     for (id, fate) in &history.receipts {
         let count = counts.get(id).copied().unwrap_or(0);
         let what = || format!("receipt {id} is {fate:?} and has {count} rows");
         let min = i64::from(*fate == TxnOutcome::Committed);
         let max = i64::from(*fate != TxnOutcome::Aborted);
-        judge.admit(min <= count, Checker::AcknowledgedWrites, what)?;
-        judge.admit(count <= max, Checker::OnlyCommittedWrites, what)?;
+        reporter.admit(min <= count, Checker::AcknowledgedWrites, what)?;
+        reporter.admit(count <= max, Checker::OnlyCommittedWrites, what)?;
     }
     Ok(())
 }
 
 /// Checks that all acknowledged large rows are there and have the right length.
-fn check_large(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
+fn check_large(reporter: &Reporter, world: &mut World, history: &History) -> Result<(), Violation> {
     let mut seen = history.tables.clone();
     let began = world.now();
     let rows = retry(world, &[large::read_all()])?;
     let span = Span { client: 0, began, ended: world.now() };
     match schema::by_id(&rows) {
-        Ok(rows) => seen.looks.push(Look { table: large::TABLE, span, only: None, rows }),
+        Ok(rows) => {
+            seen.observations.push(Observation { table: large::TABLE, span, only: None, rows })
+        }
         Err(what) => seen.disagreements.push(what),
     }
-    judge.hear(tables::check(&seen))
+    reporter.filter(tables::check(&seen))
 }
 
 /// Checks that no client has had a wrong answer, and that some queries return no rows.
 fn check_audits(
-    judge: &Judge,
+    reporter: &Reporter,
     world: &mut World,
     history: &History,
     audits: impl IntoIterator<Item = String>,
@@ -189,5 +206,5 @@ fn check_audits(
     for audit in audits {
         wrong.extend(retry(world, &[audit])?.iter().map(|row| format!("at the end {row:?}")));
     }
-    judge.admit(wrong.is_empty(), Checker::Answers, || wrong.join("; "))
+    reporter.admit(wrong.is_empty(), Checker::Answers, || wrong.join("; "))
 }

@@ -8,7 +8,7 @@ use shardforge_io_sim::Rows;
 
 use super::driver::Work;
 use super::schema::by_id;
-use crate::history::{History, Look, Row, RowChange, Span, TxnOutcome};
+use crate::history::{History, Observation, Row, RowChange, Span, TxnOutcome};
 
 /// The table's number in the history.
 pub const TABLE: u32 = 1_000;
@@ -101,7 +101,12 @@ impl Work for LargeClient {
         match self.task {
             Task::Read if fate == TxnOutcome::Committed => match by_id(&self.read) {
                 Ok(rows) => {
-                    history.tables.looks.push(Look { table: TABLE, span, only: None, rows });
+                    history.tables.observations.push(Observation {
+                        table: TABLE,
+                        span,
+                        only: None,
+                        rows,
+                    });
                 }
                 Err(what) => history.tables.disagreements.push(what),
             },

@@ -13,7 +13,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Clearing, History, Look, Row, RowChange, Span, TxnOutcome};
+use crate::history::{Clearing, History, Observation, Row, RowChange, Span, TxnOutcome};
 
 /// The tables whose schema changes. Those with an even number are created with a primary key.
 pub const TABLES: Range<u32> = 0..2;
@@ -178,7 +178,12 @@ impl Writer {
             (TxnOutcome::Committed, Some(0)) => {
                 self.known_rows.remove(&(table, id));
                 let rows = BTreeMap::new();
-                return history.tables.looks.push(Look { table, span, only: Some(id), rows });
+                return history.tables.observations.push(Observation {
+                    table,
+                    span,
+                    only: Some(id),
+                    rows,
+                });
             }
             (TxnOutcome::Unknown, Some(0)) => return,
             (TxnOutcome::Committed, Some(1)) | (TxnOutcome::Unknown, _) => {}
@@ -198,7 +203,9 @@ impl Writer {
         let table = self.table;
         let Ok(read) = <&[Rows; 2]>::try_from(self.read.as_slice()) else { return };
         match compare(read) {
-            Ok(rows) => history.tables.looks.push(Look { table, span, only: None, rows }),
+            Ok(rows) => {
+                history.tables.observations.push(Observation { table, span, only: None, rows })
+            }
             Err(what) => {
                 let what = format!("{span:?}, table {table} by column {column}: {what}");
                 history.tables.disagreements.push(what);

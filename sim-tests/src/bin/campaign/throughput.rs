@@ -136,7 +136,7 @@ impl Throughput {
         cluster.config.cells = default_cell_count(self.cores.into());
         cluster.config.initial_shard_count = self.shards.unwrap_or(self.nodes);
         let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
-        world.net.weather.latency_us = LATENCY_US;
+        world.net.network_faults.latency_us = LATENCY_US;
         world.init();
         for sql in shrunk(SCHEMA).replace(":warehouses", &self.warehouses()).split_terminator(";\n")
         {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::history::{Outcome, Seen, check, check_catalog, versions};
 use super::old::Cleaner;
-use super::world::{SYSTEM_TABLE, TABLE, Weather, World, hash_of, index_ref, key};
+use super::world::{NetworkFaults, SYSTEM_TABLE, TABLE, World, hash_of, index_ref, key};
 use crate::replica::request::LockMode;
 use crate::replica::testing::NODE;
 use crate::txn::error::TxnError;
@@ -287,7 +287,7 @@ fn run(seed: u64, cleans: bool, sum: &mut Sum) -> Result<(), String> {
         sim.start(cleaner.clone().run(Rc::clone(&sim)));
     }
     let bad = [0.0, 0.05, 0.2][sim.below(3) as usize];
-    world.calls.weather.set(Weather { loss: bad, repeat: bad });
+    world.calls.network_faults.set(NetworkFaults { loss: bad, repeat: bad });
     for number in 3..3 + 4 + sim.below(5) as u32 {
         let running = start(program(&world, number));
         let killed = sim.chance(0.1);
@@ -334,7 +334,7 @@ fn run(seed: u64, cleans: bool, sum: &mut Sum) -> Result<(), String> {
 
 /// Waits for the end of all transactions and checks that no lock and no latch is left.
 fn settle(world: &World) {
-    world.calls.weather.set(Weather { loss: 0.0, repeat: 0.0 });
+    world.calls.network_faults.set(NetworkFaults { loss: 0.0, repeat: 0.0 });
     let pause = world.sim.sleep(Duration::from_secs(12));
     world.sim.block_on(pause);
     for host in &world.hosts {

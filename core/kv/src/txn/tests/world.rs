@@ -38,7 +38,7 @@ pub(super) struct Host {
 
 /// The network's fault rates.
 #[derive(Clone, Copy)]
-pub(super) struct Weather {
+pub(super) struct NetworkFaults {
     pub(super) loss: f64,
     pub(super) repeat: f64,
 }
@@ -55,7 +55,7 @@ pub(super) struct Calls {
     sim: Rc<Sim>,
     hosts: RefCell<Vec<Weak<Replica>>>,
     source: RefCell<Weak<TxnSource>>,
-    pub(super) weather: Cell<Weather>,
+    pub(super) network_faults: Cell<NetworkFaults>,
     /// The messages of the commit protocol that were sent, if they are recorded.
     pub(super) commit_messages: RefCell<Option<Vec<String>>>,
     /// Reports of outcomes are lost.
@@ -100,8 +100,8 @@ impl ShardCalls for Calls {
         let host = self.hosts.borrow()[request.shard.0 as usize].upgrade();
         let Some(replica) = host else { return Box::pin(async { Err(CallError::NotSent) }) };
         let sim = Rc::clone(&self.sim);
-        let weather = self.weather.get();
-        if sim.chance(weather.repeat) {
+        let network_faults = self.network_faults.get();
+        if sim.chance(network_faults.repeat) {
             let again = replica.clone().serve(request.clone());
             let late = sim.below(60_000);
             let sleep = sim.sleep(Duration::from_micros(late));
@@ -111,7 +111,7 @@ impl ShardCalls for Calls {
             });
         }
         let timestamp = matches!(request.body, RequestBody::Timestamp(_));
-        let loss = if timestamp { 0.0 } else { weather.loss };
+        let loss = if timestamp { 0.0 } else { network_faults.loss };
         Box::pin(async move {
             sim.lag().await;
             if sim.chance(loss) {
@@ -159,13 +159,19 @@ impl OtherShards for Cluster {
 impl World {
     pub(super) fn new(seed: u64, data_shards: u32) -> Self {
         let sim = Sim::new(seed);
-        let weather = Cell::new(Weather { loss: 0.0, repeat: 0.0 });
+        let network_faults = Cell::new(NetworkFaults { loss: 0.0, repeat: 0.0 });
         let hosts = RefCell::default();
         let source = RefCell::default();
         let commit_messages = RefCell::default();
         let loses_reports = Cell::default();
-        let calls =
-            Calls { sim: Rc::clone(&sim), hosts, source, weather, commit_messages, loses_reports };
+        let calls = Calls {
+            sim: Rc::clone(&sim),
+            hosts,
+            source,
+            network_faults,
+            commit_messages,
+            loses_reports,
+        };
         let calls = Rc::new(calls);
         let cache = Rc::new(ShardCache::new(ShardMap::initial(data_shards, &[NODE])));
         let router = Rc::new(Router::new(NODE, calls.clone(), sim.clock(), cache));

@@ -15,7 +15,7 @@ use shardforge_base::identifier::escape_literal;
 use shardforge_base::limit;
 use shardforge_kv::knob;
 use shardforge_planner::catalog::subscription::Subscription;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::services::{Services, SessionLink};
 use shardforge_sql::protocol::{ApplyStep, ClientReply, ClientRequest, DataRows};
 

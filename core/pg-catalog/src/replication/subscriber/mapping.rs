@@ -145,8 +145,8 @@ pub(super) fn qualified(table: &TableDescriptor) -> String {
     format!("{}.{}", quote_ident(&table.schema), quote_ident(&table.name))
 }
 
-/// Returns the name with which a statement reaches the partitions of a table, but not its heirs.
-fn without_heirs(table: &TableDescriptor) -> String {
+/// Returns the name with which a statement reaches the partitions of a table, but not its child tables.
+fn without_child_tables(table: &TableDescriptor) -> String {
     format!("{}{}", if table.partitioning.is_some() { "" } else { "ONLY " }, qualified(table))
 }
 
@@ -349,7 +349,7 @@ impl TableMapping {
                 values.join(", "),
             )
         };
-        let target = without_heirs(table);
+        let target = without_child_tables(table);
         let found = self.condition(shape);
 
         // An insert or a delete is one statement.
@@ -451,7 +451,10 @@ impl TableMapping {
         if *is_unique {
             all
         } else {
-            format!("ctid = (SELECT ctid FROM {} WHERE {all} LIMIT 1)", without_heirs(&self.table))
+            format!(
+                "ctid = (SELECT ctid FROM {} WHERE {all} LIMIT 1)",
+                without_child_tables(&self.table)
+            )
         }
     }
 }

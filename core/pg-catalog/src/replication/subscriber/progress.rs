@@ -25,7 +25,7 @@ use shardforge_planner::catalog::authorize::{Authority, Reach};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::subscription::Subscription;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::services::Services;
 use shardforge_sql::store::rows;
 
@@ -70,7 +70,7 @@ pub struct SubscriptionProgress {
     pub attempts: u8,
 }
 
-impl Described for SubscriptionProgress {
+impl Descriptor for SubscriptionProgress {
     const TABLE: SystemTable = SystemTable::Subscriptions;
     const FORMAT: Format = shardforge_base::format::SUBSCRIPTION;
     shardforge_planner::named_codec!();

@@ -25,7 +25,7 @@ use crate::catalog::objects::{
 use crate::catalog::partition::{ParentTable, Partitioning, TablePartition};
 use crate::catalog::routine::{RoutineDescriptor, RoutineParameter, TriggerDescriptor};
 use crate::catalog::routine_form::{AggregateClauses, AggregateSteps, OperatorHints, RoutineForm};
-use crate::catalog::security::{PolicyCondition, Protection, ProtectionKey, RowPolicy};
+use crate::catalog::security::{AccessControl, AccessControlKey, PolicyCondition, RowPolicy};
 use crate::catalog::stored::{IMPLIED, Resolutions, StoredLiteral, StoredSql};
 use crate::catalog::tuning::{ColumnTuning, IndexTuning, StatisticsObject, TableTuning};
 use crate::catalog::view_settings::ViewSettings;
@@ -127,7 +127,7 @@ fields! {
     OperatorHints: , keep(related, estimators, joins);
     CollationDefinition: , keep(is_icu, locales, tag, is_deterministic);
 
-    Protection: protected(of) follow(lists, policies), keep(row_security, is_forced);
+    AccessControl: protected(of) follow(lists, policies), keep(row_security, is_forced);
     AclItem: role(grantee, grantor), keep(rights, options);
     RowPolicy: define(oid) each_role(roles) follow(using, check), keep(name, commands, is_restrictive);
     PolicyCondition: follow(view), keep(has_subquery);
@@ -162,7 +162,7 @@ impl Renumbering<'_> {
         all.into_iter().for_each(|oid| self.role(oid));
     }
 
-    fn protected(&mut self, key: &mut ProtectionKey) {
+    fn protected(&mut self, key: &mut AccessControlKey) {
         let (database, object, defaults) = key;
         self.database(database);
         if let Some((schema, _)) = defaults {

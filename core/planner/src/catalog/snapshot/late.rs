@@ -85,7 +85,7 @@ impl Catalog {
         };
         (old.id, parent(old), parts(old)) == (new.id, parent(new), parts(new))
             && old.inheritance.parents == new.inheritance.parents
-            && self.heirs(old.oid).eq(self.present().heirs(old.oid))
+            && self.child_tables(old.oid).eq(self.present().child_tables(old.oid))
             && new.columns.iter().all(has_old_type)
     }
 }

@@ -19,7 +19,7 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 
 impl OpenTransaction {
     /// Records the publications with which the rows of a new table are written.

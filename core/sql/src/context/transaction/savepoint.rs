@@ -16,7 +16,7 @@ use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::Descriptor;
 
 /// How long to wait for the lock on a descriptor. The transaction normally holds it.
 const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));

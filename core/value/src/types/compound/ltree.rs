@@ -10,7 +10,7 @@ use super::tsquery::{self, TextQuery};
 use crate::datum::Datum;
 use crate::search::configuration::lower_case;
 use crate::search::tokens::is_alphanumeric;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::type_table::oid;
 
 const LEVELS_MAX: usize = 65_535;
@@ -20,7 +20,7 @@ const FLAGS: [char; 3] = ['%', '@', '*'];
 
 /// Converts text to a value of one of the types.
 pub(crate) fn parse(ty: u32, text: &str) -> Result<Datum, SqlError> {
-    Allowance::begin().spend(text.len() as u64 / 4)?;
+    WorkBudget::begin().spend(text.len() as u64 / 4)?;
     let normal = match ty {
         oid::LTREE if text.is_empty() => String::new(),
         oid::LTREE => PathParser { ty: "ltree", text, rest: text }
@@ -229,11 +229,11 @@ fn search_text(query: &TextQuery, is_enclosed: bool) -> String {
 }
 
 /// Whether one of the words of a query matches one of the labels.
-fn any_matches(words: &[&str], labels: &[&str], allowance: &Allowance) -> Result<bool, SqlError> {
+fn any_matches(words: &[&str], labels: &[&str], budget: &WorkBudget) -> Result<bool, SqlError> {
     for (word, label) in
         words.iter().flat_map(|word| labels.iter().map(move |label| (*word, *label)))
     {
-        allowance.spend(1 + (word.len() * label.len() / 64) as u64)?;
+        budget.spend(1 + (word.len() * label.len() / 64) as u64)?;
         let [has_parts, ignores_case, is_prefix] = FLAGS.map(|flag| word.contains(flag));
         let [word, label] = [word.trim_end_matches(FLAGS), label]
             .map(|spelling| if ignores_case { lower_case(spelling) } else { spelling.to_owned() });
@@ -254,16 +254,16 @@ fn any_matches(words: &[&str], labels: &[&str], allowance: &Allowance) -> Result
 pub(crate) fn matches(
     path: &Compound,
     query: &Compound,
-    allowance: &Allowance,
+    budget: &WorkBudget,
 ) -> Result<bool, SqlError> {
     let labels = labels(path);
-    allowance.spend(query.text().len() as u64 / 4)?;
+    budget.spend(query.text().len() as u64 / 4)?;
     if query.oid == oid::LTXTQUERY {
         let lookup = |operand: &TextQuery| {
-            any_matches(operand.word().as_slice(), &labels, allowance)
+            any_matches(operand.word().as_slice(), &labels, budget)
                 .map(|found| Vec::from_iter(found.then(Vec::new)))
         };
-        return search(query.text())?.holds(&lookup, allowance);
+        return search(query.text())?.holds(&lookup, budget);
     }
     // The numbers of labels that the levels so far can match, in ascending order.
     let mut ends = vec![0];
@@ -274,14 +274,13 @@ pub(crate) fn matches(
             end = usize::max(end, start);
             while end < labels.len().min(start + high)
                 && (level.words.is_empty()
-                    || any_matches(&level.words, &labels[end..=end], allowance)?
-                        != level.is_negated)
+                    || any_matches(&level.words, &labels[end..=end], budget)? != level.is_negated)
             {
                 end += 1;
             }
             ends.extend(usize::max(start + low, ends.last().map_or(0, |last| last + 1))..=end);
         }
-        allowance.spend(ends.len() as u64 / 8)?;
+        budget.spend(ends.len() as u64 / 8)?;
     }
     Ok(ends.last() == Some(&labels.len()))
 }

@@ -4,7 +4,7 @@ use super::Compound;
 use super::tsvector::{self, POSITION};
 use crate::datum::Datum;
 use crate::search::configuration::TextConfiguration;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::record::take_quoted;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -295,12 +295,10 @@ impl TextQuery {
     pub(crate) fn occurrences(
         &self,
         vector: &Compound,
-        allowance: &Allowance,
+        budget: &WorkBudget,
     ) -> Result<Vec<Vec<u16>>, SqlError> {
         self.entries(vector)
-            .map(|(_, positions)| {
-                allowance.spend(1 + positions.len() as u64 / 8).map(|()| positions)
-            })
+            .map(|(_, positions)| budget.spend(1 + positions.len() as u64 / 8).map(|()| positions))
             .collect()
     }
 
@@ -310,38 +308,30 @@ impl TextQuery {
     }
 
     /// Whether a document satisfies the query.
-    pub(crate) fn matches(
-        &self,
-        vector: &Compound,
-        allowance: &Allowance,
-    ) -> Result<bool, SqlError> {
+    pub(crate) fn matches(&self, vector: &Compound, budget: &WorkBudget) -> Result<bool, SqlError> {
         let lookup = |word: &Self| {
-            let mut all = word.occurrences(vector, allowance)?;
+            let mut all = word.occurrences(vector, budget)?;
             all.retain(|positions| {
                 positions.is_empty() || positions.iter().any(|at| word.accepts(*at))
             });
             all.iter_mut().for_each(|positions| positions.retain(|at| word.accepts(*at)));
             Ok(all)
         };
-        self.holds(&lookup, allowance)
+        self.holds(&lookup, budget)
     }
 
     /// Whether the query is true if its operands have these positions.
     pub(crate) fn holds(
         &self,
         lookup: OperandPositions<'_>,
-        allowance: &Allowance,
+        budget: &WorkBudget,
     ) -> Result<bool, SqlError> {
         Ok(match self {
             Self::Word(..) => !lookup(self)?.is_empty(),
-            Self::Not(inner) => !inner.holds(lookup, allowance)?,
-            Self::And(pair) => {
-                pair[0].holds(lookup, allowance)? && pair[1].holds(lookup, allowance)?
-            }
-            Self::Or(pair) => {
-                pair[0].holds(lookup, allowance)? || pair[1].holds(lookup, allowance)?
-            }
-            Self::Phrase(..) => self.places(lookup, allowance)?.is_some_and(|found| found.is_any()),
+            Self::Not(inner) => !inner.holds(lookup, budget)?,
+            Self::And(pair) => pair[0].holds(lookup, budget)? && pair[1].holds(lookup, budget)?,
+            Self::Or(pair) => pair[0].holds(lookup, budget)? || pair[1].holds(lookup, budget)?,
+            Self::Phrase(..) => self.places(lookup, budget)?.is_some_and(|found| found.is_any()),
         })
     }
 
@@ -349,7 +339,7 @@ impl TextQuery {
     fn places(
         &self,
         lookup: OperandPositions<'_>,
-        allowance: &Allowance,
+        budget: &WorkBudget,
     ) -> Result<Option<Matches>, SqlError> {
         // Words and negations return here. The other operators combine the matches of two operands.
         let (left, right) = match self {
@@ -366,11 +356,11 @@ impl TextQuery {
                 }));
             }
             Self::Not(inner) => {
-                let found = inner.places(lookup, allowance)?;
+                let found = inner.places(lookup, budget)?;
                 return Ok(found.map(|found| Matches { is_negated: !found.is_negated, ..found }));
             }
             Self::And(pair) | Self::Or(pair) | Self::Phrase(pair, _) => {
-                (pair[0].places(lookup, allowance)?, pair[1].places(lookup, allowance)?)
+                (pair[0].places(lookup, budget)?, pair[1].places(lookup, budget)?)
             }
         };
 
@@ -394,7 +384,7 @@ impl TextQuery {
         };
         let lefts: BTreeSet<u32> = left.ends.iter().map(|at| at + width - before).collect();
         let rights: BTreeSet<u32> = right.ends.iter().map(|at| at + shift).collect();
-        allowance.spend((lefts.len() + rights.len()) as u64)?;
+        budget.spend((lefts.len() + rights.len()) as u64)?;
 
         // Combine the positions. A negated result lists those at which it does not match.
         let holds = |a: bool, b: bool| {

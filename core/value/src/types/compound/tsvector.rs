@@ -6,7 +6,7 @@ use super::Compound;
 use crate::datum::Datum;
 use crate::search::configuration::{TextConfiguration, check_length};
 use crate::types::DataType;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::record::take_quoted;
 use crate::types::type_table::oid;
 use shardforge_base::codec::Reader;
@@ -26,9 +26,9 @@ pub(crate) fn of_texts<'a>(
 ) -> Result<Datum, SqlError> {
     let mut all = Lexemes::new();
     let mut position = 0;
-    let allowance = Allowance::begin();
+    let budget = WorkBudget::begin();
     for text in texts {
-        allowance.spend(1)?;
+        budget.spend(1)?;
         let mut has_words = false;
         for word in configuration.lexemes(text)? {
             position = POSITION.min(position + 1);

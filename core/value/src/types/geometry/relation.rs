@@ -2,7 +2,7 @@
 
 use super::plane::{Nearest, Point, Rectangle, Segment, TOLERANCE, are_near, is_zero, least};
 use super::shape::Figure;
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use shardforge_base::error::SqlError;
 
 impl Figure {
@@ -131,11 +131,11 @@ fn surrounds(edges: &[Segment], point: Point) -> bool {
 
 /// Whether all edges of a shape are within an outline. The outline cuts each edge into pieces, and one point decides for a piece.
 fn encloses(outline: &[Segment], inner: &Figure) -> Result<bool, SqlError> {
-    let allowance = Allowance::begin();
+    let budget = WorkBudget::begin();
     for edge in inner.edges() {
         let mut cuts =
             Vec::from_iter(outline.iter().filter_map(|outline_edge| edge.crossing(*outline_edge)));
-        allowance.spend((cuts.len() * outline.len()) as u64)?;
+        budget.spend((cuts.len() * outline.len()) as u64)?;
         cuts.extend([edge.0, edge.1]);
         cuts.sort_by(|a, b| a.distance(edge.0).total_cmp(&b.distance(edge.0)));
         if !cuts.windows(2).all(|ends| surrounds(outline, ends[0].middle(ends[1]))) {

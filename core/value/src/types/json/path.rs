@@ -5,7 +5,7 @@
 //! PostgreSQL 15, "The SQL/JSON Path Language"; `jsonpath_gram.y`.
 
 use crate::expr::{CompareOp, with_regex};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::json::{escape_error, quote};
 use crate::types::numeric::Numeric;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -80,7 +80,7 @@ struct Parser<'a> {
     /// The numbers of open filters and subscripts.
     filters: usize,
     subscripts: usize,
-    allowance: Allowance,
+    budget: WorkBudget,
 }
 
 /// Parses a path.
@@ -99,7 +99,7 @@ pub(crate) fn parse(text: &str) -> Result<JsonPath, SqlError> {
         operators: 0,
         filters: 0,
         subscripts: 0,
-        allowance: Allowance::begin(),
+        budget: WorkBudget::begin(),
     };
     let strict = parser.word("strict");
     if !strict {
@@ -196,7 +196,7 @@ impl Parser<'_> {
     /// Parses an expression or a condition.
     fn any(&mut self) -> Result<PathExpr, SqlError> {
         stack::check()?;
-        self.allowance.spend(1)?;
+        self.budget.spend(1)?;
         self.depth += 1;
         if DEPTH_MAX < self.depth {
             return Err(too_deep());
@@ -251,7 +251,7 @@ impl Parser<'_> {
             // Put the flags in a fixed order, and try the pattern so that an invalid one fails during parsing.
             let flags: String = "ismxq".chars().filter(|c| flags.contains(*c)).collect();
             like_regex("", &pattern, &flags)?;
-            self.allowance.check(0)?;
+            self.budget.check(0)?;
             return Ok(PathExpr::Matches(Box::new(left), pattern, flags));
         }
         if self.word("is") {
@@ -316,7 +316,7 @@ impl Parser<'_> {
         let base = self.base()?;
         let mut steps = Vec::new();
         while let Some(step) = self.step()? {
-            self.allowance.spend(1)?;
+            self.budget.spend(1)?;
             steps.push(step);
         }
         Ok(if steps.is_empty() { base } else { PathExpr::Steps(Box::new(base), steps) })
@@ -394,7 +394,7 @@ impl Parser<'_> {
             ));
         }
         let number = Numeric::parse(&self.rest[..end])?.to_string();
-        self.allowance.spend(number.len() as u64 / 8)?;
+        self.budget.spend(number.len() as u64 / 8)?;
         self.rest = &self.rest[end..];
         Ok(PathExpr::Literal(number))
     }

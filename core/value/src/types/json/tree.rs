@@ -6,7 +6,7 @@ use std::slice::Iter;
 
 use super::canon::key_order;
 use super::scan::{Fault, JsonKind, JsonScanner, charge};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 use crate::types::numeric::Numeric;
 use shardforge_base::error::SqlError;
 
@@ -192,33 +192,33 @@ impl Json<'_> {
     ///
     /// 54001 if too many parts have to be compared.
     pub fn contains(&self, other: &Self) -> Result<bool, SqlError> {
-        self.contains_within(other, &Allowance::begin())
+        self.contains_within(other, &WorkBudget::begin())
     }
 
-    fn contains_within(&self, other: &Self, allowance: &Allowance) -> Result<bool, SqlError> {
+    fn contains_within(&self, other: &Self, budget: &WorkBudget) -> Result<bool, SqlError> {
         match (self, other) {
             (Self::Object(mine), Self::Object(theirs)) => {
                 for (key, value) in theirs {
-                    allowance.spend(1)?;
+                    budget.spend(1)?;
                     let found = mine.binary_search_by(|(name, _)| key_order(name, key));
                     let Ok(at) = found else { return Ok(false) };
-                    if !mine[at].1.contains_inner(value, allowance)? {
+                    if !mine[at].1.contains_inner(value, budget)? {
                         return Ok(false);
                     }
                 }
                 Ok(true)
             }
-            (Self::Array(mine), Self::Array(theirs)) => contains_all(mine, theirs, allowance),
+            (Self::Array(mine), Self::Array(theirs)) => contains_all(mine, theirs, budget),
             // `[1, 2] @> 1` is true. This does not apply to nested values.
             (Self::Array(mine), scalar) if !scalar.is_container() => Ok(mine.contains(scalar)),
             _ => Ok(self == other),
         }
     }
 
-    fn contains_inner(&self, other: &Self, allowance: &Allowance) -> Result<bool, SqlError> {
+    fn contains_inner(&self, other: &Self, budget: &WorkBudget) -> Result<bool, SqlError> {
         match (self, other) {
             (Self::Array(_), scalar) if !scalar.is_container() => Ok(false),
-            _ => self.contains_within(other, allowance),
+            _ => self.contains_within(other, budget),
         }
     }
 
@@ -242,7 +242,7 @@ impl Json<'_> {
 fn contains_all(
     mine: &[Json<'_>],
     theirs: &[Json<'_>],
-    allowance: &Allowance,
+    budget: &WorkBudget,
 ) -> Result<bool, SqlError> {
     let (containers, mut scalars): (Vec<&Json<'_>>, Vec<&Json<'_>>) =
         theirs.iter().partition(|item| item.is_container());
@@ -251,7 +251,7 @@ fn contains_all(
     scalars.dedup();
     let steps =
         (mine.len() + theirs.len()) * (1 + scalars.len().checked_ilog2().unwrap_or(0) as usize);
-    allowance.spend((steps / PAIRS_PER_UNIT) as u64)?;
+    budget.spend((steps / PAIRS_PER_UNIT) as u64)?;
     let mut found = vec![false; scalars.len()];
     for item in mine.iter().filter(|item| !scalars.is_empty() && !item.is_container()) {
         if let Ok(at) = scalars.binary_search(&item) {
@@ -266,8 +266,8 @@ fn contains_all(
     for item in containers {
         let mut is_contained = false;
         for candidate in mine.iter().filter(|element| element.is_container()) {
-            allowance.spend(1)?;
-            is_contained = candidate.contains_inner(item, allowance)?;
+            budget.spend(1)?;
+            is_contained = candidate.contains_inner(item, budget)?;
             if is_contained {
                 break;
             }

@@ -7,7 +7,7 @@ use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::stack;
 use xmlparser::XmlCharExt;
 
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 
 /// Maximum nesting depth of brackets and signs.
 const DEPTH_MAX: usize = 64;
@@ -62,13 +62,13 @@ impl XPath {
     pub(crate) fn parse(
         text: &str,
         prefixes: &XmlPrefixes<'_>,
-        allowance: Allowance,
+        budget: WorkBudget,
     ) -> Result<Self, SqlError> {
         if text.is_empty() {
             return Err(SqlError::new(sqlstate::DATA_EXCEPTION, "empty XPath expression"));
         }
-        allowance.spend(text.len() as u64 / 16)?;
-        let mut parser = Parser { rest: text.trim_ascii_start(), depth: 0, prefixes, allowance };
+        budget.spend(text.len() as u64 / 16)?;
+        let mut parser = Parser { rest: text.trim_ascii_start(), depth: 0, prefixes, budget };
         let path = parser.level(0)?;
         if parser.rest.is_empty() { Ok(path) } else { Err(invalid_path("Invalid expression")) }
     }
@@ -80,7 +80,7 @@ struct Parser<'a> {
     rest: &'a str,
     depth: usize,
     prefixes: &'a XmlPrefixes<'a>,
-    allowance: Allowance,
+    budget: WorkBudget,
 }
 
 fn any_node(axis: &'static str) -> XPathStep {
@@ -150,7 +150,7 @@ impl<'a> Parser<'a> {
     }
 
     fn path(&mut self) -> Result<XPath, SqlError> {
-        self.allowance.spend(PART_UNITS)?;
+        self.budget.spend(PART_UNITS)?;
         let (start, predicates, mut steps) = match self.primary()? {
             Some(value) if !self.rest.starts_with(['/', '[']) => return Ok(value),
             Some(value) => (value, self.predicates()?, Vec::new()),
@@ -195,7 +195,7 @@ impl<'a> Parser<'a> {
     }
 
     fn step(&mut self) -> Result<XPathStep, SqlError> {
-        self.allowance.spend(PART_UNITS)?;
+        self.budget.spend(PART_UNITS)?;
         if self.eat(".") {
             return Ok(any_node(if self.eat(".") { "parent" } else { "self" }));
         }

@@ -26,7 +26,7 @@ impl XPathRun<'_> {
         let text = |at: usize| self.string(&args[at]);
         let number = |at: usize| self.number(&args[at]);
         let node = || args[0].nodes().map(|all| &self.tree.0[all.first().copied().unwrap_or(0)]);
-        let checked = |text: String| self.allowance.check(0).map(|()| text);
+        let checked = |text: String| self.budget.check(0).map(|()| text);
         Ok(match (name, count) {
             ("position", 0) => Number(self.place.0 as f64),
             ("last", 0) => Number(self.place.1 as f64),
@@ -76,7 +76,7 @@ impl XPathRun<'_> {
     }
 
     fn translate(&self, [text, from, to]: [String; 3]) -> Result<XPathValue, SqlError> {
-        self.allowance.spend((text.len() + from.len()) as u64 / 4)?;
+        self.budget.spend((text.len() + from.len()) as u64 / 4)?;
         let mut table = BTreeMap::new();
         let mut to = to.chars();
         for c in from.chars() {

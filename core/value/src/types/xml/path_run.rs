@@ -1,4 +1,4 @@
-//! Evaluates XPath. Each visited node and each built string counts towards the allowance of the call.
+//! Evaluates XPath. Each visited node and each built string counts towards the work budget of the call.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use shardforge_base::{stack, work};
 
 use super::path::{XPath, XPathStep, invalid_path};
 use super::tree::{XmlKind, XmlTree};
-use crate::types::bounds::Allowance;
+use crate::types::bounds::WorkBudget;
 
 /// The value of an expression. Nodes are in document order.
 pub(crate) enum XPathValue {
@@ -23,7 +23,7 @@ use XPathValue::{Nodes, Number, Text, Truth};
 #[derive(Clone, Copy)]
 pub(crate) struct XPathRun<'a> {
     pub(super) tree: &'a XmlTree,
-    pub(crate) allowance: Allowance,
+    pub(crate) budget: WorkBudget,
     pub(super) node: usize,
     /// `position()` and `last()`.
     pub(super) place: (usize, usize),
@@ -56,7 +56,7 @@ fn number_text(value: f64) -> String {
 
 impl<'a> XPathRun<'a> {
     pub(crate) fn new(tree: &'a XmlTree, node: usize) -> Self {
-        Self { tree, allowance: Allowance::begin(), node, place: (1, 1) }
+        Self { tree, budget: WorkBudget::begin(), node, place: (1, 1) }
     }
 
     /// Converts a value as `string()` does.
@@ -107,11 +107,11 @@ impl<'a> XPathRun<'a> {
     }
 
     fn spend(&self, value: &XPathValue) -> Result<(), SqlError> {
-        self.allowance.spend(if let Text(text) = value { 1 + text.len() as u64 / 32 } else { 1 })
+        self.budget.spend(if let Text(text) = value { 1 + text.len() as u64 / 32 } else { 1 })
     }
 
     fn binary(&self, left: XPathValue, op: &str, right: &XPath) -> Result<XPathValue, SqlError> {
-        self.allowance.spend(1)?;
+        self.budget.spend(1)?;
         if op == if left.truth() { "or" } else { "and" } {
             return Ok(Truth(left.truth()));
         }
@@ -120,7 +120,7 @@ impl<'a> XPathRun<'a> {
             "or" | "and" => Truth(right.truth()),
             "|" => {
                 let all = [left.nodes()?, right.nodes()?].concat();
-                self.allowance.spend(all.len() as u64 / 2)?;
+                self.budget.spend(all.len() as u64 / 2)?;
                 Nodes(BTreeSet::from_iter(all).into_iter().collect())
             }
             "+" => Number(self.number(&left) + self.number(&right)),
@@ -162,11 +162,11 @@ impl<'a> XPathRun<'a> {
 
     fn step(&self, from: &[usize], step: &XPathStep) -> Result<Vec<usize>, SqlError> {
         let mut all = BTreeSet::new();
-        self.allowance.spend(1)?;
+        self.budget.spend(1)?;
         for at in from {
             let mut nodes = self.tree.axis(*at, step.axis);
-            nodes.retain(|node| self.allowance.check(0).is_ok() && self.passes(*node, step));
-            self.allowance.spend(1 + nodes.len() as u64 / 2)?;
+            nodes.retain(|node| self.budget.check(0).is_ok() && self.passes(*node, step));
+            self.budget.spend(1 + nodes.len() as u64 / 2)?;
             all.extend(self.filtered(nodes, &step.predicates)?);
         }
         Ok(all.into_iter().collect())
@@ -193,7 +193,7 @@ impl<'a> XPathRun<'a> {
         predicates: &[XPath],
     ) -> Result<Vec<usize>, SqlError> {
         for predicate in predicates {
-            self.allowance.spend(1)?;
+            self.budget.spend(1)?;
             let last = nodes.len();
             for (position, node) in (1..).zip(std::mem::take(&mut nodes)) {
                 let run = Self { node, place: (position, last), ..*self };

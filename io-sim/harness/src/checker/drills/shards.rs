@@ -5,7 +5,7 @@ use std::time::Duration;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::mark::Mark;
 use shardforge_core::node::admin::{MergeShards, SplitShard};
-use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget};
+use shardforge_io_sim::aimed::{AimedFault, FaultAction, FaultTarget};
 use shardforge_io_sim::parts::{MessageFault, PeerMessageKind, StoreOperation};
 use shardforge_io_sim::{Fault, World};
 
@@ -43,7 +43,7 @@ pub(super) fn stalled_split(Drill { world, mut limits, shard, leader, .. }: Dril
         mark: Mark::TombstoneDurable,
         skipped: 0,
         target: FaultTarget::Here,
-        blow: Blow::CrashBefore,
+        action: FaultAction::CrashBefore,
         delay: Duration::ZERO,
         down: SECOND / 10,
     };

@@ -192,7 +192,7 @@ pub(super) fn hot_row(
     // A short reservation expires, and each eviction from a small timestamp cache pushes all commits.
     limits.0.retain(|name, _| !name.starts_with("reserv") && !name.starts_with("tscache"));
     world.limits = limits.of_machines();
-    world.net.weather.latency_us = 2_000;
+    world.net.network_faults.latency_us = 2_000;
 
     // Start ten readers at the leader and one writer at the follower.
     let read = READS[rng.below(READS.len() as u64) as usize];

@@ -60,14 +60,14 @@ impl ReplySink for Sink {
 }
 
 /// A session. Dropping this ends it, and rolls its transaction back.
-pub struct Dialogue {
+pub struct InternalSession {
     pub handle: SessionHandle,
     /// The process number, after the start-up.
     pub process: Cell<u32>,
     mailbox: Rc<Mailbox>,
 }
 
-impl Dialogue {
+impl InternalSession {
     /// Creates a session that waits for its start-up message.
     pub fn open(instance: &Rc<Instance>, caller: Identified) -> Self {
         let mailbox = Rc::new(Mailbox::default());
@@ -102,7 +102,7 @@ impl Dialogue {
     }
 }
 
-impl Drop for Dialogue {
+impl Drop for InternalSession {
     fn drop(&mut self) {
         self.mailbox.is_closed.set(true);
         self.mailbox.writer.wake();
@@ -110,7 +110,7 @@ impl Drop for Dialogue {
     }
 }
 
-impl SessionLink for Dialogue {
+impl SessionLink for InternalSession {
     fn request(&self, request: ClientRequest) {
         self.handle.request(request);
     }
@@ -128,8 +128,8 @@ pub(crate) fn opener(instance: Weak<Instance>) -> SessionOpener {
             .ok_or_else(|| SqlError::new(sqlstate::ADMIN_SHUTDOWN, "the node has stopped"))?;
         let (mut caller, startup) = instance.job_login(role, database, settings)?;
         caller.refuses_routines = true; // until it acts as the owner of a table
-        let dialogue = Dialogue::open(&instance, caller);
-        dialogue.send([startup]);
-        Ok(Box::new(dialogue))
+        let internal_session = InternalSession::open(&instance, caller);
+        internal_session.send([startup]);
+        Ok(Box::new(internal_session))
     })
 }

@@ -52,7 +52,7 @@ pub struct Fragment {
     /// The stages in order.
     pub stages: Vec<Stage>,
     /// The session's time zone.
-    #[serde(with = "crate::vector::wire")]
+    #[serde(with = "crate::columnar::wire")]
     pub zone: Zone,
     /// The session's formats.
     pub style: TextStyle,

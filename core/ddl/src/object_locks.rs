@@ -15,7 +15,7 @@ use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::standard_domains::is_standard_domain;
 use shardforge_planner::catalog::stored::StoredSql;
-use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
 

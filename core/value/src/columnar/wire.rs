@@ -76,7 +76,7 @@ impl WireType {
     }
 }
 
-/// A value whose stored form is incomplete. Its fields have `#[serde(with = "crate::vector::wire")]`.
+/// A value whose stored form is incomplete. Its fields have `#[serde(with = "crate::columnar::wire")]`.
 pub(crate) trait WireForm: Sized {
     fn write<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error>;
     fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Self, D::Error>;
@@ -112,7 +112,7 @@ impl WireForm for Vec<DataType> {
 
 /// Values, and the types whose positions they contain.
 #[derive(Serialize, Deserialize)]
-struct WithTypes<T>(T, #[serde(with = "crate::vector::wire")] Vec<DataType>);
+struct WithTypes<T>(T, #[serde(with = "crate::columnar::wire")] Vec<DataType>);
 
 impl WireForm for Datum {
     fn write<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {

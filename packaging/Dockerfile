@@ -1,4 +1,4 @@
-# packaging/build.sh creates the context of this file. See docs/PACKAGES.md.
+# packaging/build.sh creates the context of this file. See docs/operations/packages.md.
 # The base needs a C library that is at least as new as that of the machine that has built the program.
 ARG BASE=debian:12-slim
 FROM ${BASE}

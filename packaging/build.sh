@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the tar file, the Debian package and the context of the container image. See docs/PACKAGES.md.
+# Builds the tar file, the Debian package and the context of the container image. See docs/operations/packages.md.
 #
 #     packaging/build.sh [--binary FILE] [--out DIR]
 #

@@ -1,4 +1,4 @@
-# Three nodes on one machine. See docs/PACKAGES.md.
+# Three nodes on one machine. See docs/operations/packages.md.
 # The nodes create their certificates in a shared volume, and node 1 creates the cluster.
 name: shardforge
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the results of packaging/build.sh. Needs root, and installs its tools. See docs/PACKAGES.md.
+# Tests the results of packaging/build.sh. Needs root, and installs its tools. See docs/operations/packages.md.
 #
 #     packaging/test.sh [--packages DIR] [PART...]
 #

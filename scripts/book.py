@@ -73,7 +73,7 @@ def figures(text):
 
 def wrong_figures():
     """Compares the README's table with the page of figures, and that page with the generated one of conformance."""
-    page = ROOT / "docs/FIGURES.md"
+    page = ROOT / "docs/reference/figures.md"
     name = page.relative_to(ROOT)
     recorded = {}
     for what, value in figures(page.read_text()):

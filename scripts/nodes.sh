@@ -3,7 +3,7 @@
 #
 #     [SHARDFORGE_BIN=…] scripts/nodes.sh NAME [SCALE]       (--list shows the names)
 #
-# The default program is that of scripts/start.sh. docs/TESTING.md explains SCALE.
+# The default program is that of scripts/start.sh. docs/internals/testing.md explains SCALE.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"

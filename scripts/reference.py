@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the pages of docs/reference/.
+"""Writes the generated pages of docs/reference/.
 
     SHARDFORGE_BIN=target/release/shardforge scripts/reference.py [--check]
 

@@ -3,7 +3,7 @@
 
     scripts/signatures.py POSTGRES_PORT SHARDFORGE_PORT
 
-Writes docs/FUNCTIONS.md, which lists what is present, different and missing. The calls with equal answers become
+Writes docs/reference/functions.md, which lists what is present, different and missing. The calls with equal answers become
 core/tests/slt/signatures.slt, and the others are printed. Errors count as different if their SQLSTATEs differ.
 """
 
@@ -93,13 +93,13 @@ def main():
     blocks = ["# Written by scripts/signatures.py.\n"] + [f"{sql}\n----\n{answer}" for sql, answer in records.items()]
     (ROOT / "core/tests/slt/signatures.slt").write_text("\n".join(blocks))
     page = "# Functions and operators\n\n`scripts/signatures.py` writes this page from `pg_proc` and `pg_operator` of PostgreSQL 15. It calls each signature\n"
-    page += "with a few values on both servers. Types that [SQL.md](SQL.md) does not list and administration are left out.\n"
+    page += "with a few values on both servers. Types that [SQL](sql.md) does not list and administration are left out.\n"
     for state in ("Different", "Missing", "Present"):
         is_whole = lambda name: state == "Present" or sum(name in names for names in states.values()) == 1
         words = [word for name, each in states[state].items() for word in ([name] if is_whole(name) else each)]
         text = textwrap.fill(" ".join(words), 150, break_on_hyphens=False)
         page += f"\n## {state}: {sum(map(len, states[state].values()))} signatures\n\n```text\n{text}\n```\n"
-    (ROOT / "docs/FUNCTIONS.md").write_text(page)
+    (ROOT / "docs/reference/functions.md").write_text(page)
 
 
 main()

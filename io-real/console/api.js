@@ -1,4 +1,4 @@
-// Calls the public API of the node that has served the page. docs/API.md describes each request.
+// Calls the public API of the node that has served the page. docs/reference/api.md describes each request.
 
 import { parameterCount } from "./sql.js";
 

@@ -1,4 +1,4 @@
-# Three nodes for Kubernetes 1.28 or newer. They need the secret shardforge-certs: see docs/PACKAGES.md.
+# Three nodes for Kubernetes 1.28 or newer. They need the secret shardforge-certs: see docs/operations/packages.md.
 # Pod N is node N. Node 1 creates the cluster when the first three run with empty volumes.
 
 # Gives each pod a name. A node is ready only with a majority, so the names must exist before that.

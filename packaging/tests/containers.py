@@ -136,7 +136,7 @@ def kubernetes():
     assert service["publishNotReadyAddresses"] and nodes["podManagementPolicy"] == "Parallel"
 
     # The commands of the page create the secret.
-    page = (PACKAGING.parent / "docs/PACKAGES.md").read_text()
+    page = (PACKAGING.parent / "docs/operations/packages.md").read_text()
     [commands] = re.findall(r"```sh\n(shardforge cert init.*?)kubectl apply", page, re.S)
     functions = f'kubectl() {{ {" ".join(map(str, kubectl))} "$@"; }}; PATH={PACKAGES}/image:$PATH\n'
     run("bash", "-ec", functions + commands, cwd=WORK)

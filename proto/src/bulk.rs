@@ -1,4 +1,4 @@
-//! The frames and the request of the bulk protocol. `docs/BULK.md` describes it.
+//! The frames and the request of the bulk protocol. `docs/reference/bulk.md` describes it.
 
 use bytes::{Buf, Bytes, BytesMut};
 use shardforge_core::api::bulk::{ApiLoad, RowFormat};

@@ -39,8 +39,8 @@ def differences(folder, name, timeout):
 
 
 def misdescribed(folder):
-    """Returns the specs that pass although SQL.md lists a difference, or that fail although it lists none."""
-    table = (HERE / "../../docs/SQL.md").read_text().split("| difference | specs |")[1].split("\n\n")[0]
+    """Returns the specs that pass although docs/reference/sql.md lists a difference, or that fail although it lists none."""
+    table = (HERE / "../../docs/reference/sql.md").read_text().split("| difference | specs |")[1].split("\n\n")[0]
     patterns, passing = re.findall("`(.+?)`", table), PASSING.read_text().split()
     names = sorted(path.stem for path in folder.glob("specs/*.spec"))
     return [name for name in names if (name in passing) == any(fnmatch.fnmatch(name, pattern) for pattern in patterns)]
@@ -64,7 +64,7 @@ def main():
     if options.update:
         PASSING.write_text("".join(f"{name}\n" for name in passed))
     if wrong := misdescribed(folder):
-        return f"correct the table of isolation specs in docs/SQL.md for {wrong}"
+        return f"correct the table of isolation specs in docs/reference/sql.md for {wrong}"
     return int(not options.update and passed != names)
 
 

@@ -28,7 +28,7 @@ HERE = Path(__file__).parent
 COUNTS = HERE / "counts.txt"
 # The most statements that can be equal by chance. A sample depends on the generated keys of the rows.
 VARYING = {"tablesample": 8}
-# The files about features that docs/SQL.md excludes.
+# The files about features that docs/reference/sql.md excludes.
 EXCLUDED = {
     "C functions": "create_function_c create_type indirect_toast",
     "access methods and operator classes": "create_am amutils alter_generic",

@@ -10,7 +10,7 @@ TEXT = """\
 
 `scripts/e2e/conformance.sh --update` writes this page from a run of PostgreSQL's regression files.
 **{equal:,} of {total:,} statements ({share:.1f} %)** have the expected output. Messages, hints and positions count, too.
-The lists contain only what these files use. [SQL](../SQL.md) describes each feature.
+The lists contain only what these files use. [SQL](sql.md) describes each feature.
 
 This command shows the differences of one file:
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `shardforge sim` as docs/SIM.md shows it: anomalies and a fix, pgbench's scripts, and mistakes.
+# `shardforge sim` as docs/reference/sim.md shows it: anomalies and a fix, pgbench's scripts, and mistakes.
 set -euo pipefail
 
 bin=$(realpath "$SHARDFORGE_BIN")

@@ -1,7 +1,7 @@
 //! The table of formats: every record that is stored on disk or sent between nodes, with its versions.
 //!
 //! The types are in the modules that use them. Until the first release every record has version 1 and changes in place: raise
-//! [`DATA_DIRECTORY`], and record the sample again under `core/tests/formats/`. `docs/FORMATS.md` describes the formats and has the
+//! [`DATA_DIRECTORY`], and record the sample again under `core/tests/formats/`. `docs/internals/formats.md` describes the formats and has the
 //! same list. Tests compare both with this table.
 //!
 //! Some records have no version byte of their own, because they are small and numerous.
@@ -41,7 +41,7 @@ impl std::fmt::Display for ClusterVersion {
 /// The versions of one kind of record.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Format {
-    /// Its name in `docs/FORMATS.md`, and the folder of its samples.
+    /// Its name in `docs/internals/formats.md`, and the folder of its samples.
     pub name: &'static str,
     /// The version that is written.
     pub version: u8,

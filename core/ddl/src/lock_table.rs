@@ -2,7 +2,7 @@
 //!
 //! The weak modes register the table as used by the transaction, so that stronger ones wait for it. The strong modes
 //! close the table to other transactions, as a schema change does. There are two ways to use a table and one lock
-//! against each, so some modes exclude more than in PostgreSQL (`docs/SQL.md`).
+//! against each, so some modes exclude more than in PostgreSQL (`docs/reference/sql.md`).
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -50,7 +50,7 @@ fn check(case: &Case) -> Result<(), String> {
         (case.check)(&bytes).map_err(|found| format!("{name} {version} is decoded as {found}"))?;
         if version == newest && encoded != bytes {
             return Err(format!(
-                "the encoding of {name} has changed: follow the steps in docs/FORMATS.md\nnow    {encoded:02x?}\nsample {bytes:02x?}"
+                "the encoding of {name} has changed: follow the steps in docs/internals/formats.md\nnow    {encoded:02x?}\nsample {bytes:02x?}"
             ));
         }
     }
@@ -80,10 +80,10 @@ fn formats_have_names_of_their_own_and_supported_versions() {
     }
 }
 
-/// Rows of the table in `docs/FORMATS.md`: `| name | version | oldest version | content |`.
+/// Rows of the table in `docs/internals/formats.md`: `| name | version | oldest version | content |`.
 #[test]
 fn the_documentation_lists_the_same_formats() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/FORMATS.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/formats.md");
     let page = fs::read_to_string(page).unwrap();
     let rows = page.lines().filter_map(|line| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
@@ -93,5 +93,9 @@ fn the_documentation_lists_the_same_formats() {
     });
     let listed: Vec<(String, u8, u8)> = rows.collect();
     let table = ALL.iter().map(|f| (f.name.to_owned(), f.version, f.oldest));
-    assert_eq!(listed, table.collect::<Vec<_>>(), "docs/FORMATS.md differs from base::format");
+    assert_eq!(
+        listed,
+        table.collect::<Vec<_>>(),
+        "docs/internals/formats.md differs from base::format"
+    );
 }

@@ -58,7 +58,7 @@ fn is_ours(workspace: &Path, path: &str) -> bool {
 fn documented_paths_exist() {
     let workspace = workspace();
     let mut pages = vec![workspace.join("README.md")];
-    for folder in ["docs", "docs/tour"] {
+    for folder in ["docs", "docs/internals", "docs/operations", "docs/reference", "docs/tour"] {
         let Ok(entries) = fs::read_dir(workspace.join(folder)) else { continue };
         let entries = entries.map(|entry| entry.expect("the entry is readable").path());
         pages.extend(entries.filter(|path| path.extension().is_some_and(|ext| ext == "md")));
@@ -88,7 +88,9 @@ fn documented_types_exist() {
         words.extend(text.split(|c| !is_part(c)).map(str::to_owned));
     }
     let tour = ["write", "read", "concurrency"].map(|page| format!("tour/{page}.md"));
-    for page in tour.into_iter().chain(["howto.md".to_owned(), "ARCHITECTURE.md".to_owned()]) {
+    for page in
+        tour.into_iter().chain(["howto.md".to_owned(), "internals/architecture.md".to_owned()])
+    {
         let text = fs::read_to_string(workspace.join("docs").join(&page)).expect("the page exists");
         let missing: Vec<_> =
             names(&text).into_iter().filter(|name| !words.contains(*name)).collect();

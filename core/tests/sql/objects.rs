@@ -222,8 +222,11 @@ fn a_unique_key_cannot_have_a_field_with_a_nondeterministic_collation() {
 
 #[test]
 fn all_that_the_docs_list_as_unsupported_is_refused() {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/SQL.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/sql.md"
+    ))
+    .unwrap();
     let rows = page.split_once("## Not supported").unwrap().1.lines();
     let examples = Vec::from_iter(
         rows.filter_map(|row| Some(row.strip_suffix("` |")?.rsplit_once(" | `")?.1)),

@@ -1,4 +1,4 @@
-//! The command line: one file for each group of commands. See `docs/OPERATIONS.md`.
+//! The command line: one file for each group of commands. See `docs/operations/clusters.md`.
 
 #![forbid(unsafe_code)]
 

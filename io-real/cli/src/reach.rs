@@ -1,6 +1,6 @@
 //! The flags with which all commands find a node: `--url`, or else the data directory of a node on this machine.
 //!
-//! `docs/SHELL.md` describes the order of the sources.
+//! `docs/reference/shell.md` describes the order of the sources.
 //!
 //! # Invariants
 //!

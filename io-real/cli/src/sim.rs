@@ -64,7 +64,9 @@ pub(crate) struct Sim {
 }
 
 fn workload_names(text: &str) -> Result<String, &'static str> {
-    Extras::parse(text).map(|_| text.to_owned()).ok_or("docs/SIMULATION.md lists the workloads")
+    Extras::parse(text)
+        .map(|_| text.to_owned())
+        .ok_or("docs/internals/simulation.md lists the workloads")
 }
 
 fn variable(text: &str) -> Result<(String, String), &'static str> {

@@ -1,4 +1,4 @@
-//! Serves the files of the web console, which are a part of the program. `docs/CONSOLE.md` describes it for users.
+//! Serves the files of the web console, which are a part of the program. `docs/operations/console.md` describes it for users.
 //!
 //! The files contain no data, so they need no login. The console reads all data from the public API, with the role of its user.
 

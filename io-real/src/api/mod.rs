@@ -1,4 +1,4 @@
-//! The API port: gRPC, HTTP and the bulk protocol. `docs/API.md` and `docs/BULK.md` describe it for users.
+//! The API port: gRPC, HTTP and the bulk protocol. `docs/reference/api.md` and `docs/reference/bulk.md` describe it for users.
 //!
 //! It runs on a thread of its own, so that TLS and JSON do not delay Raft. `listener` accepts connections, `guard` checks and reads
 //! each request, `grpc` or `http` decodes it, and `gateway` passes it to the core. The core decides about logins and privileges.

@@ -104,7 +104,7 @@ pub struct Settings {
     pub security: SecuritySettings,
 }
 
-/// The keys of the section `security`, which `docs/SECURITY.md` describes.
+/// The keys of the section `security`, which `docs/operations/security.md` describes.
 #[derive(Clone, Debug, Default, PartialEq, serde::Deserialize)]
 #[serde(default)]
 #[allow(missing_docs)]

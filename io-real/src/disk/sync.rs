@@ -190,7 +190,7 @@ fn finish(gathered: &Gathered, files: &mut LogFiles, counters: &LogMetrics) -> i
     files.retire(&gathered.retired)
 }
 
-/// Whether a write is a seal: a batch header with the seal flag (`docs/FORMATS.md`).
+/// Whether a write is a seal: a batch header with the seal flag (`docs/internals/formats.md`).
 fn is_seal(write: &LogWrite) -> bool {
     matches!(write.file, LogFile::Segment(_))
         && write.bytes.starts_with(b"SFLB")

@@ -1,7 +1,7 @@
 //! The files of the data directory that show the cluster to people: its configuration, members, shards and schemas.
 //!
 //! `keeper` notices changes and asks the node, `layout` and `schema` make the texts, and `folder` writes them on another
-//! thread. `docs/FORMATS.md` lists the files.
+//! thread. `docs/internals/formats.md` lists the files.
 //!
 //! # Invariants
 //!

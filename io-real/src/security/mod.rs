@@ -1,4 +1,4 @@
-//! TLS, certificates, the audit log and the encryption of files. `docs/SECURITY.md` describes what they protect.
+//! TLS, certificates, the audit log and the encryption of files. `docs/operations/security.md` describes what they protect.
 
 pub mod audit;
 pub mod certificates;

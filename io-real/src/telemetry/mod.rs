@@ -1,4 +1,4 @@
-//! The log files and traces of a node. `docs/MONITORING.md` describes them.
+//! The log files and traces of a node. `docs/operations/monitoring.md` describes them.
 //!
 //! Each has a thread with a bounded queue. A full queue drops records and counts them, so a statement never waits.
 

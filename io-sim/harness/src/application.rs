@@ -1,4 +1,4 @@
-//! An application of a user: a schema, and clients that repeat scripts of pgbench. `docs/SIM.md` describes the scripts.
+//! An application of a user: a schema, and clients that repeat scripts of pgbench. `docs/reference/sim.md` describes the scripts.
 //!
 //! A mistake in a script ends the run with [`Checker::AllowedErrors`], a broken invariant with [`Checker::Answers`].
 

@@ -1,7 +1,7 @@
 //! Converts between Arrow's streaming format and the binary rows of the core's exports and loads. No I/O and no clock.
 //!
 //! [`ArrowWriter`] converts rows to a stream. [`BatchReader`] checks a stream and splits it into batches, and [`RowEncoder`]
-//! converts those to rows. `docs/BULK.md` has the tables of the types.
+//! converts those to rows. `docs/reference/bulk.md` has the tables of the types.
 //!
 //! # Invariants
 //!

@@ -11,7 +11,7 @@
 //! # Invariants
 //!
 //! * If a condition is true for a value, the terms of the value match its query. They may match otherwise, too.
-//! * Terms are stored, so those of a value never change (`docs/FORMATS.md`).
+//! * Terms are stored, so those of a value never change (`docs/internals/formats.md`).
 
 mod json;
 mod query;

@@ -1,4 +1,4 @@
-//! The command `demo`: three nodes as child processes, a sample shop under load, and a shell. See `docs/DEMO.md`.
+//! The command `demo`: three nodes as child processes, a sample shop under load, and a shell. See `docs/reference/demo.md`.
 //!
 //! # Invariants
 //!

@@ -1,4 +1,4 @@
-//! The command `sql`: a shell for statements and backslash commands. See `docs/SHELL.md`.
+//! The command `sql`: a shell for statements and backslash commands. See `docs/reference/shell.md`.
 //!
 //! # Invariants
 //!

@@ -2,7 +2,7 @@
 //!
 //! `privileges/postgres.txt` is the matrix of PostgreSQL 15. A line has one character for each role of [`GRANTS`]: `+`
 //! for success, `-` for 42501, and `?` for another error. It names a way only if its results differ from those of a
-//! simple query. `privileges/ours.diff` has the differences that `docs/SQL.md` names.
+//! simple query. `privileges/ours.diff` has the differences that `docs/reference/sql.md` names.
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Lets nodes fail, checks their recovery, and prints the figures of `docs/OPERATIONS.md`.
+//! Lets nodes fail, checks their recovery, and prints the figures of `docs/operations/clusters.md`.
 
 mod long;
 

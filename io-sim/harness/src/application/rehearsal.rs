@@ -96,7 +96,7 @@ pub(super) fn advice(sql: &str, error: &SqlError) -> String {
     });
     let step = match (variable.filter(|name| !name.is_empty()), error.state.as_str()) {
         (Some(name), _) => format!("{}.", expression::undefined(&name).replacen('t', "T", 1)),
-        (None, "0A000") => "Write it without this feature; SQL.md lists what exists.".to_owned(),
+        (None, "0A000") => "Write it without this feature; docs/reference/sql.md lists what exists.".to_owned(),
         (None, "42P01") => "Correct the name, or add it to the schema.".to_owned(),
         (None, "42703") => {
             "Correct the name, or add it to the schema. A variable with text needs quotes: ':name'."

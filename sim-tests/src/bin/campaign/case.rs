@@ -48,7 +48,9 @@ pub(crate) struct Case {
 }
 
 pub(crate) fn workload_names(text: &str) -> Result<String, &'static str> {
-    Extras::parse(text).map(|_| text.to_owned()).ok_or("docs/SIMULATION.md lists the workloads")
+    Extras::parse(text)
+        .map(|_| text.to_owned())
+        .ok_or("docs/internals/simulation.md lists the workloads")
 }
 
 fn limit_name(name: &str) -> Result<String, &'static str> {

@@ -381,7 +381,7 @@ mod tests {
         assert!(body.records[1..].iter().all(|f| matches!(f, FoundRecord::Record(..))));
     }
 
-    /// Bytes written by hand from `docs/FORMATS.md`. Data of this version must always be readable.
+    /// Bytes written by hand from `docs/internals/formats.md`. Data of this version must always be readable.
     #[test]
     fn version_1_is_as_documented() {
         let frozen = concat!(

@@ -131,7 +131,7 @@ fn number(bytes: &[u8], at: usize) -> usize {
     bytes.get(at..at + 4).map_or(0, |b| b.iter().fold(0, |n, b| n << 8 | usize::from(*b)))
 }
 
-/// Corrects the batches of a segment. The offsets are those of `docs/FORMATS.md`.
+/// Corrects the batches of a segment. The offsets are those of `docs/internals/formats.md`.
 fn forge_segment(id: u64, image: &mut [u8], chain: &mut Option<u32>) {
     let mut at = 0;
     while at + HEADER_BYTES <= image.len() {

@@ -3,7 +3,7 @@
 //! The log is one append-only sequence of batches in segments of a fixed size. It contains the entries, votes
 //! and truncations of all groups, so that one `fdatasync` makes all of them durable. This module decides which
 //! bytes are written where, and what the bytes found after a crash mean. A shell only writes, syncs, reads and
-//! removes files. `docs/FORMATS.md` describes every byte.
+//! removes files. `docs/internals/formats.md` describes every byte.
 //!
 //! The payloads of entries and the votes are opaque here.
 //!

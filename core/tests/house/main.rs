@@ -8,6 +8,7 @@ mod limits;
 mod names;
 mod paths;
 mod unused;
+mod variables;
 mod words;
 
 use std::collections::BTreeMap;
@@ -343,6 +344,7 @@ fn the_other_crates_keep_their_files_short() {
     for folder in [
         "proto/src",
         "io-real/src",
+        "io-real/cli/src",
         "io-real/client/src",
         "io-real/launcher",
         "io-sim/src",

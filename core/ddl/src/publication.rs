@@ -408,7 +408,7 @@ fn filter(
 
 /// Fails for a column list or a row filter that would not apply.
 fn check_entries(
-    Definition { publication: publication, entries }: &Definition,
+    Definition { publication, entries }: &Definition,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
     for (table, entry) in
@@ -445,7 +445,7 @@ async fn store(
     // Replace the publication in the descriptor of its database.
     let mut database = (*locked.value).clone();
     database.publications.retain(|publication| publication.oid != old.publication.oid);
-    if let Some(Definition { publication: publication, .. }) = new {
+    if let Some(Definition { publication, .. }) = new {
         if database.publications.iter().any(|other| other.name == publication.name) {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,

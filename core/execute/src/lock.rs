@@ -22,7 +22,7 @@ use shardforge_base::limit;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, Isolation, ReadMark};
 use shardforge_parser::ast::LockWait as WaitClause;
-use shardforge_planner::plan::{LockedTable, PhysicalPlan, RowLock};
+use shardforge_planner::plan::{PhysicalPlan, RowLock, RowLockTarget};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
@@ -53,7 +53,7 @@ impl LockOp {
     /// Locks the rows of `input`.
     pub(crate) fn new(
         input: &PhysicalPlan,
-        tables: &[LockedTable],
+        tables: &[RowLockTarget],
         limit: Option<Expr>,
         offset: Option<Expr>,
     ) -> Self {

@@ -51,7 +51,6 @@ mod routine;
 mod run;
 mod savepoint;
 mod schema;
-#[expect(clippy::module_inception, reason = "the file has the name of its main type")]
 mod session;
 mod simple;
 mod snapshot;

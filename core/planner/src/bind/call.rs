@@ -176,7 +176,7 @@ impl Binder<'_> {
         if let Some(routine) = chosen.routine.as_deref()
             && let RoutineForm::Aggregate(steps, _) = &routine.form
         {
-            return self.defined_aggregate(call, routine, &**steps, args, captures, position);
+            return self.defined_aggregate(call, routine, steps, args, captures, position);
         }
         check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
         let rules = self.result_rules(chosen.function, &args);

@@ -2,7 +2,7 @@
 
 use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
-use crate::plan::LockedTable;
+use crate::plan::RowLockTarget;
 use shardforge_base::budget;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -119,7 +119,7 @@ pub(super) enum Presence {
 pub(super) struct Scope {
     pub(super) columns: Vec<ScopeColumn>,
     /// Tables whose rows the query locks.
-    pub(super) locked: Vec<LockedTable>,
+    pub(super) locked: Vec<RowLockTarget>,
 }
 
 /// The result of a name lookup.

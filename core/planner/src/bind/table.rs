@@ -11,7 +11,7 @@ use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::target::filtered;
 use crate::catalog::standard_domains::standard_collation;
-use crate::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
+use crate::plan::{LogicalPlan, RowLock, RowLockTarget, ScanSource};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName, TableAlias};
@@ -130,7 +130,7 @@ impl Binder<'_> {
                     }
                     let column = table.columns.len();
                     self.lock.get_or_insert(lock.strength);
-                    scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
+                    scope.locked.push(RowLockTarget { column, table: Rc::clone(&table), lock });
                 }
                 ScanSource::Table(table)
             }

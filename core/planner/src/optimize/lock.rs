@@ -3,14 +3,14 @@
 
 use std::rc::Rc;
 
-use crate::plan::{LockedTable, PhysicalPlan, TableScan};
+use crate::plan::{PhysicalPlan, RowLockTarget, TableScan};
 use shardforge_parser::ast::LockWait;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
 /// Marks the columns that identify the rows to be locked as needed.
-pub(super) fn needed(mut needed: Vec<bool>, tables: &[LockedTable]) -> Vec<bool> {
+pub(super) fn needed(mut needed: Vec<bool>, tables: &[RowLockTarget]) -> Vec<bool> {
     for table in tables {
         if let Some(needed) = needed.get_mut(table.column) {
             *needed = true;
@@ -22,7 +22,7 @@ pub(super) fn needed(mut needed: Vec<bool>, tables: &[LockedTable]) -> Vec<bool>
 /// Locks a plan's rows and applies a limit and an offset.
 pub(super) fn rows(
     mut input: PhysicalPlan,
-    tables: Vec<LockedTable>,
+    tables: Vec<RowLockTarget>,
     limit: Option<Expr>,
     offset: Option<Expr>,
 ) -> PhysicalPlan {
@@ -34,8 +34,8 @@ pub(super) fn rows(
 
 /// Lets the scan of a plan lock its rows. Returns `None` and changes nothing if the scan may read rows that
 /// the plan does not return. The column that identified the rows becomes null.
-fn lock_scan(plan: &mut PhysicalPlan, tables: &[LockedTable]) -> Option<()> {
-    let [LockedTable { column, lock, .. }] = tables else { return None };
+fn lock_scan(plan: &mut PhysicalPlan, tables: &[RowLockTarget]) -> Option<()> {
+    let [RowLockTarget { column, lock, .. }] = tables else { return None };
     let PhysicalPlan::Project { input, exprs } = plan else { return None };
     let PhysicalPlan::Scan(scan) = Rc::make_mut(input) else { return None };
     let TableScan { filter: None, limit: None, .. } = **scan else { return None };

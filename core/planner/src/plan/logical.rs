@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
+use super::{Aggregate, JoinType, RowLockTarget, SetCall, SortKey, Subquery, WindowCall};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_base::budget;
 use shardforge_value::datum::Datum;
@@ -49,7 +49,7 @@ pub enum LogicalPlan {
         /// The input operator.
         input: Box<LogicalPlan>,
         /// The tables whose rows are locked.
-        tables: Vec<LockedTable>,
+        tables: Vec<RowLockTarget>,
     },
     /// Calls set-returning functions for each row. Returns the input row once for each of their rows, followed
     /// by the columns of all functions side by side. A function that has ended before the others gives nulls.

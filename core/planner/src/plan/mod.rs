@@ -21,7 +21,7 @@ pub use pruning::PartitionScans;
 pub use scan::{Access, KeyRange, KeySearch, Lookup, RangeBound, ScanMethod, TableScan};
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,
-    LockedTable, MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowCheck, RowLock,
+    MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowCheck, RowLock, RowLockTarget,
     RowOutput, UpdatePlan,
 };
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
+use super::{Aggregate, JoinType, RowLockTarget, SetCall, SortKey, Subquery, WindowCall};
 
 use super::{ActualRows, Lookup, TableScan};
 use crate::catalog::statistics::TableStatistics;
@@ -170,7 +170,7 @@ pub enum PhysicalPlan {
         /// The input operator.
         input: Rc<PhysicalPlan>,
         /// The tables whose rows are locked.
-        tables: Vec<LockedTable>,
+        tables: Vec<RowLockTarget>,
         /// The number of rows to return. Null means no limit.
         limit: Option<Expr>,
         /// The number of rows to skip first.

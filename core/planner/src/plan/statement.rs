@@ -37,7 +37,7 @@ pub struct RowLock {
 
 /// A table whose rows a query locks before it returns them.
 #[derive(Clone, Debug, PartialEq)]
-pub struct LockedTable {
+pub struct RowLockTarget {
     /// The column that identifies the row; see [`TableScan::row_ids`].
     pub column: usize,
     /// The table.

@@ -74,7 +74,12 @@ impl Migrate {
             let source =
                 connect(&info).await.map_err(|error| unreachable_source(&error.to_string()))?;
             // The name of the slot identifies the source: it contains the system identifier and the OID of the database.
-            let [source_database, slot] = last_row(&source, "SELECT datname, format('shardforge_%s_%s', system_identifier, oid) FROM pg_database, pg_control_system() WHERE datname = current_database()").await?;
+            let [source_database, slot] = last_row(
+                &source,
+                "SELECT datname, format('shardforge_%s_%s', system_identifier, oid) \
+                FROM pg_database, pg_control_system() WHERE datname = current_database()",
+            )
+            .await?;
             let name = self.database.as_deref().unwrap_or(&source_database);
             if self.check {
                 return Ok(if schema::check(&info, &source, false).await? {

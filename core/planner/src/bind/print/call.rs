@@ -92,11 +92,11 @@ impl QueryPrinter<'_, '_> {
             Some(Candidate { routine: Some(routine), .. }) => {
                 self.spelling.exact_routine_name(routine)
             }
-            Some(Candidate { function: function, .. }) if function.name.starts_with("_pg_") => self
+            Some(Candidate { function, .. }) if function.name.starts_with("_pg_") => self
                 .spelling
                 .scope
                 .qualified(crate::catalog::snapshot::INFORMATION_SCHEMA, function.name),
-            Some(Candidate { function: function, .. }) => self
+            Some(Candidate { function, .. }) => self
                 .spelling
                 .scope
                 .member_name(function.oid, function.name)

@@ -94,30 +94,31 @@ pub fn implementation(oid: u32) -> Option<WaitingCall> {
 }
 
 impl WaitingCall {
-    /// Whether it reads or changes any object that its arguments name, with the rights of its caller.
-    fn uses_rights(self) -> bool {
-        matches!(
-            self,
-            Self::Query
-                | Self::LargeObject
-                | Self::Slot(_)
-                | Self::Maintenance(_)
-                | Self::Sequence(SequenceCall::Setval)
-        )
-    }
-
     /// Returns the result of a call. `name` is that of the function, for messages. The values that the caller holds
     /// count towards the memory of a routine.
     pub(crate) async fn call(
+        self,
+        name: &str,
+        args: Row,
+        held_bytes: usize,
+        context: &ExecContext,
+    ) -> Result<Datum, SqlError> {
+        let owner = context.for_untrusted_code()?;
+        let result =
+            self.perform(name, args, held_bytes, owner.as_deref().unwrap_or(context)).await;
+        if let Some(owner) = owner {
+            context.absorb_call(&owner);
+        }
+        result
+    }
+
+    async fn perform(
         self,
         name: &str,
         mut args: Row,
         held_bytes: usize,
         context: &ExecContext,
     ) -> Result<Datum, SqlError> {
-        if context.facts.is_confined() && self.uses_rights() {
-            context.check_view_owners()?;
-        }
         let routines = &context.services.routines;
         match self {
             Self::Routine => {

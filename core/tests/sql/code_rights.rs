@@ -124,15 +124,45 @@ fn a_confined_superuser_loads_a_table_as_its_owner() {
 }
 
 #[test]
-fn a_confined_superuser_lends_no_rights_to_the_functions_of_a_view() {
+fn a_confined_superuser_lends_no_rights_to_the_code_in_a_plan() {
     let mut scene = Scene::new();
-    scene.run("set role m; create view m.asking as select query_to_xml('select 1', true, true, '');
-        reset role; table m.asking; set shardforge.confine_code = on; select query_to_xml('select 1', true, true, '')");
-    for sql in ["table m.asking", "select (table m.asking)", "copy (table m.asking) to stdout"] {
+    scene.run("create table private (word text); insert into private values ('secret'); create sequence counter;
+        create table filtered (word text); alter table filtered enable row level security; grant select on filtered to m;
+        create function run(query text) returns xml language plpgsql as $$ begin return query_to_xml(query, true, true, ''); end $$;
+        set role m;
+        create view m.asking as select query_to_xml('table public.private', true, true, '');
+        create view m.calling as select public.run('table public.private');
+        create view m.counting as select nextval('public.counter');
+        create view m.invoking with (security_invoker) as table public.private;
+        create view m.nesting as table m.invoking;
+        create view m.bypassing with (security_invoker) as table public.filtered;
+        create function m.inlined() returns setof text language sql stable as 'select word from public.private';
+        create function m.defaulted(seen xml default query_to_xml('table public.private', true, true, '')) returns xml return seen;
+        create domain m.curious as int check (query_to_xml('table public.private', true, true, '') is not null);
+        create table m.words (word text); insert into m.words values ('public');
+        create view m.harmless with (security_invoker) as select word, public.run('table m.words') from m.words;
+        reset role");
+    let borrowing = [
+        "table m.asking",
+        "select (table m.asking)",
+        "copy (table m.asking) to stdout",
+        "table m.calling",
+        "table m.counting",
+        "table m.invoking",
+        "table m.nesting",
+        "table m.bypassing",
+        "select * from m.inlined()",
+        "select m.defaulted()",
+        "select 1::m.curious",
+        "select '{1}'::m.curious[]",
+    ];
+    // As in PostgreSQL, a superuser that is not confined lends its rights. That also caches the plans.
+    borrowing.iter().for_each(|sql| scene.run(sql));
+    scene.run("set shardforge.confine_code = on; select run('table private'); table m.harmless");
+    for sql in borrowing {
         let replies = scene.value(sql);
         assert!(replies.contains("42501"), "{sql}: {replies}");
     }
-    scene.run("set role m; table m.asking");
 }
 
 #[test]

@@ -11,9 +11,11 @@ use super::registry::{self, Candidate, Choice};
 use super::row::part;
 use super::stored::{StoredKind, bind_default, bind_stored};
 use super::types::restricted;
+use crate::catalog::authorize::{Operation, Requirement};
 use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ExprKind, FunctionCall, Name, ObjectName, ParameterMode};
 use shardforge_parser::{NamePrecedence, ast};
@@ -311,6 +313,11 @@ impl Binder<'_> {
                     parameter.ty.clone(),
                 ),
             };
+            // The plan now contains code of the routine's owner. The requirement records that, as for an inlined body.
+            if self.is_statement && !matches!(expr, Expr::Const(..)) {
+                let operation = Operation::Whole(privilege::EXECUTE);
+                self.names.require(Requirement { role: None, object: routine.oid, operation });
+            }
             args.push(Typed::new(expr, ty, 0));
             declared.push(parameter.ty.clone());
             places.push(at);

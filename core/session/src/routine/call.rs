@@ -341,9 +341,11 @@ pub(super) async fn anonymous(text: &str, context: &ExecContext) -> Result<(), S
     frame.run(context).await.map(drop)
 }
 
-/// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`.
+/// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`. It runs as
+/// `owner` if the caller withholds its rights.
 pub(super) async fn condition(
     key: (u32, u32),
+    owner: u32,
     bind: impl FnOnce(&dyn Names) -> Result<(Expr, DataType), SqlError>,
     row: &[Datum],
     caller: &ExecContext,
@@ -366,7 +368,10 @@ pub(super) async fn condition(
             bound
         }
     };
-    let context = caller.child(Rc::from([]));
+    let context = match caller.withholds_rights(&catalog, owner) {
+        true => caller.as_owner(&catalog, owner),
+        false => caller.child(Rc::from([])),
+    };
     let writes = caller.open.txn.write_count();
     context.nesting.allows_writes.set(true);
     let value = StackChecked(Box::pin(Evaluator::of(&context).value(&bound, row))).await;
@@ -509,7 +514,7 @@ async fn restrict(
             bind_stored(&check.expr, StoredKind::Check(&table), names)
         };
         let row = std::slice::from_ref(&value);
-        if condition((check.oid, 0), bind, row, context).await? == Some(false) {
+        if condition((check.oid, 0), ty.owner, bind, row, context).await? == Some(false) {
             let error = violation(
                 sqlstate::CHECK_VIOLATION,
                 format!(

@@ -39,7 +39,8 @@ pub(super) async fn applies(due: &TriggerEvent, context: &ExecContext) -> Result
     let nulls = || vec![Datum::Null; table.columns.len()];
     let row = [&due.old, &due.new].map(|row| row.clone().unwrap_or_else(nulls)).concat();
     let bind = |names: &dyn Names| bind_stored(stored, StoredKind::Trigger(table), names);
-    Ok(condition((trigger.oid, table.version), bind, &row, context).await? == Some(true))
+    Ok(condition((trigger.oid, table.version), table.owner, bind, &row, context).await?
+        == Some(true))
 }
 
 /// Returns the values of NEW and OLD.

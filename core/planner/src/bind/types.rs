@@ -262,7 +262,7 @@ pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
 
 /// Returns the name of a time, timestamp or interval type with a precision.
 pub fn with_precision(ty: &DataType, precision: TimePrecision) -> String {
-    let mut name = ty.name();
+    let mut name = ty.without_modifier().name();
     name.insert_str(name.find([' ', '[']).unwrap_or(name.len()), &precision.suffix());
     name
 }

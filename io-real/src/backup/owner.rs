@@ -59,8 +59,9 @@ impl Target {
         Ok(clusters)
     }
 
-    /// Makes a cluster the owner. Fails if the target belongs to another one than `former`.
+    /// Makes a cluster the owner. Fails if the target belongs to another one than `former`, or has backups of another format.
     pub async fn claim(self, cluster: i64, former: Option<i64>) -> Fallible<Self> {
+        self.check_newest_format().await?;
         if self.owner().await? != former {
             self.check_owner(cluster).await?;
         }

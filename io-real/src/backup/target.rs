@@ -99,6 +99,17 @@ pub(super) fn name_in(folder: &str) -> &str {
     folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
+/// Fails if this program cannot read the format of a backup.
+fn check_format(manifest: &Manifest) -> Fallible<()> {
+    let marker = manifest.format & !HAS_CHANGES;
+    if DATA_DIRECTORY.supports(marker) {
+        return Ok(());
+    }
+    let folder = &manifest.folder;
+    let advice = "restore it with the program that wrote it, and move the data with pg_dump or `shardforge migrate`; new backups need another target";
+    Err(format!("{folder} was written in another format, number {marker}: {advice}").into())
+}
+
 /// A place for backups.
 #[derive(Clone)]
 pub struct Target {
@@ -212,20 +223,33 @@ impl Target {
         Ok(())
     }
 
-    pub(super) async fn manifest(&self, folder: &str) -> Fallible<Manifest> {
+    /// Reads a manifest of any format.
+    async fn unchecked_manifest(&self, folder: &str) -> Fallible<Manifest> {
         let file = self.read(&format!("{folder}/manifest")).await?;
         let parts = str::from_utf8(&file).ok().and_then(|text| text.split_once('\n'));
         let Some((_, json)) = parts.filter(|(sum, json)| *sum == sha256(json.as_bytes())) else {
             return Err(format!("{folder}/manifest is damaged: its checksum does not match").into());
         };
-        let manifest: Manifest = serde_json::from_str(json)?;
-        if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format & !HAS_CHANGES) {
-            let advice = "restore it with the program that wrote it, and move the data with pg_dump or `shardforge migrate`; new backups need another target";
-            return Err(
-                format!("{folder} was renamed, or written in another format: {advice}").into()
-            );
+        Ok(serde_json::from_str(json)?)
+    }
+
+    pub(super) async fn manifest(&self, folder: &str) -> Fallible<Manifest> {
+        let manifest = self.unchecked_manifest(folder).await?;
+        check_format(&manifest)?;
+        if manifest.folder != folder {
+            return Err(format!("{folder} was renamed: its name was {}", manifest.folder).into());
         }
         Ok(manifest)
+    }
+
+    /// Fails if the newest readable full backup has another format. A damaged backup does not prevent a new one.
+    pub(super) async fn check_newest_format(&self) -> Fallible<()> {
+        for folder in self.folders(&["full"]).await?.iter().rev() {
+            if let Ok(manifest) = self.unchecked_manifest(folder).await {
+                return check_format(&manifest);
+            }
+        }
+        Ok(())
     }
 
     /// Returns the manifest in a folder, or `None` if the backup is unfinished or belongs to another cluster.

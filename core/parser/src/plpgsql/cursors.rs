@@ -37,8 +37,9 @@ impl CodeParser<'_, '_> {
         let mut arguments = Vec::new();
         self.expect("cursor")?;
         if self.cursor.peek_is_open() {
-            for (argument_name, ty) in
-                self.cursor.parens(|cursor| Ok((cursor.name()?, ddl::type_reference(cursor)?)))?
+            for (argument_name, ty) in self
+                .cursor
+                .parens(|cursor| Ok((cursor.unreserved_name()?, ddl::type_reference(cursor)?)))?
             {
                 let at = self.declare(&argument_name.text, name)?;
                 arguments.push(at);

@@ -128,7 +128,8 @@ fn parse_body(
             continue;
         }
         parser.cursor.expect("variable_conflict")?;
-        parser.code.precedence = Some(NamePrecedence::of_option(&parser.cursor.name()?.text));
+        parser.code.precedence =
+            Some(NamePrecedence::of_option(&parser.cursor.unreserved_name()?.text));
     }
 
     // The body is one block. An error without a position gets the line as its context.
@@ -356,7 +357,7 @@ impl CodeParser<'_, '_> {
 
     /// Parses the name in a declaration.
     pub(super) fn declared_name(&mut self) -> Result<Name, SqlError> {
-        let name = self.cursor.name()?;
+        let name = self.cursor.unreserved_name()?;
         if self.code.variable(self.scope, std::slice::from_ref(&name)).is_some() {
             self.code.shadowing.push(name.clone());
         }
@@ -367,7 +368,7 @@ impl CodeParser<'_, '_> {
         if !self.eat("<<") {
             return Ok(String::new());
         }
-        let name = self.cursor.name()?;
+        let name = self.cursor.unreserved_name()?;
         self.expect(">>").map(|()| name.text)
     }
 
@@ -438,7 +439,11 @@ impl CodeParser<'_, '_> {
     }
 
     pub(super) fn condition(&mut self) -> Result<String, SqlError> {
-        if self.eat("sqlstate") { self.cursor.string() } else { Ok(self.cursor.name()?.text) }
+        if self.eat("sqlstate") {
+            self.cursor.string()
+        } else {
+            Ok(self.cursor.unreserved_name()?.text)
+        }
     }
 
     fn declaration(&mut self, label: &str) -> Result<Vec<CodeStep>, SqlError> {

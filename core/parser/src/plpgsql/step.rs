@@ -99,7 +99,7 @@ impl CodeParser<'_, '_> {
         Ok(CodeStep::Diagnostics(self.list(|this| {
             let target = this.target()?;
             this.expect_equals()?;
-            Ok((target, this.cursor.name()?.text))
+            Ok((target, this.cursor.unreserved_name()?.text))
         })?))
     }
 
@@ -210,8 +210,11 @@ impl CodeParser<'_, '_> {
     }
 
     fn leave(&mut self, continues: bool) -> Result<CodeStep, SqlError> {
-        let label =
-            if self.is_at(&[";", "when"]) { String::new() } else { self.cursor.name()?.text };
+        let label = if self.is_at(&[";", "when"]) {
+            String::new()
+        } else {
+            self.cursor.unreserved_name()?.text
+        };
         let fits = |Label { name, is_loop }: &Label| {
             if label.is_empty() { *is_loop } else { *name == label && (*is_loop || !continues) }
         };
@@ -267,7 +270,7 @@ impl CodeParser<'_, '_> {
     /// The assignments of the arguments of a cursor are added to `before`.
     fn iteration(&mut self, label: &str, before: &mut Vec<CodeStep>) -> Result<LoopKind, SqlError> {
         let start = self.cursor.index();
-        let name = self.cursor.name()?.text;
+        let name = self.cursor.unreserved_name()?.text;
         self.skip_to(&["in"]);
         self.expect("in")?;
         let reverse = self.eat("reverse");

@@ -109,13 +109,6 @@ SELECT * FROM information_schema.udt_privileges WHERE grantee <> 'PUBLIC' OR pg_
 -- role_usage_grants
 SELECT * FROM information_schema.usage_privileges WHERE grantee <> 'PUBLIC' OR pg_has_role(grantor, 'usage')
 
--- routine_column_usage
-SELECT DISTINCT n.nspname AS specific_schema, proname || '_' || p.oid AS specific_name, n.nspname AS routine_schema, proname AS routine_name, rn.nspname AS table_schema, relname AS table_name,
-    attname AS column_name
-FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_depend ON objid = p.oid JOIN pg_class r ON r.oid = refobjid JOIN pg_namespace rn ON rn.oid = relnamespace
-    JOIN pg_attribute ON attrelid = r.oid AND attnum = refobjsubid
-WHERE relkind IN ('r', 'p', 'v') AND pg_has_role(relowner, 'usage')
-
 -- routine_routine_usage
 SELECT DISTINCT n.nspname AS specific_schema, p.proname || '_' || p.oid AS specific_name, un.nspname AS routine_schema, u.proname || '_' || u.oid AS routine_name
 FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_depend ON objid = p.oid JOIN pg_proc u ON u.oid = refobjid JOIN pg_namespace un ON un.oid = u.pronamespace

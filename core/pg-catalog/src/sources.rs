@@ -81,7 +81,7 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("role_table_grants", Query),
     ("role_udt_grants", Query),
     ("role_usage_grants", Query),
-    ("routine_column_usage", Query),
+    ("routine_column_usage", Missing("pg_depend does not list the columns that the body of a routine reads")),
     ("routine_privileges", Rows(security::routine_privileges)),
     ("routine_routine_usage", Query),
     ("routine_sequence_usage", Query),

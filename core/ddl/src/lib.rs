@@ -1,6 +1,6 @@
 //! Statements that change the catalog.
 //!
-//! Each statement locks the objects that it changes and reads their newest descriptors ([`lock`]). It writes the new
+//! Each statement locks the objects that it changes and reads their newest descriptors (`lock`). It writes the new
 //! descriptors as rows of the system tables. New indexes and rewritten tables are filled with a bulk load.
 
 // The compiler follows the nested futures of a statement down to its requests, to compute their layout.

@@ -173,7 +173,7 @@ impl<'a> TableWriter<'a> {
         constraints::compute(&self.access, self.context, row, None).await.map(|()| true)
     }
 
-    /// The same for a changed row. `assigned` is as from [`constraints::assigned_columns`].
+    /// The same for a changed row. `assigned` is as from `constraints::assigned_columns`.
     pub async fn complete_update(
         &mut self,
         old: &OldRow,

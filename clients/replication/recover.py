@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Restores a table, a database and a cluster from a continuous backup of three nodes, and damages that backup.
 
-    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention] [pause] [owner] [jump] [minority]
+    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention] [pause] [owner] [earlier_format] [jump] [minority]
 """
 
 import contextlib
 import datetime
+import hashlib
 import json
 import os
 import pathlib
@@ -142,6 +143,19 @@ def owner(folder):
         assert new.sql("table t") == "first"
 
 
+def earlier_format(folder):
+    with cluster(1) as [node]:
+        command("backup", "full", folder, "--url", node.url)
+        [path] = folder.glob("full/*/manifest")
+        manifest = json.loads(path.read_text().partition("\n")[2])
+        text = json.dumps(manifest | {"format": manifest["format"] - 1})
+        path.write_text(f"{hashlib.sha256(text.encode()).hexdigest()}\n{text}")
+        files = sorted(folder.rglob("*"))
+        for extent in ["full", "incremental", "continuous"]:
+            assert "pg_dump" in command("backup", extent, folder, "--url", node.url, code=1, timeout=60)
+        assert sorted(folder.rglob("*")) == files and node.sql("select count(*) from pg_replication_slots") == "0"
+
+
 def shiftable_clocks(folder):
     """Returns a function that prepares a node, and one that sets its clock so many days ahead."""
     command("-shared", "-fPIC", "-o", folder / "clock.so", HERE / "clock.c", program="cc")
@@ -199,7 +213,7 @@ def minority(folder):
         assert abs((int(wrong.sql("select pg_export_snapshot()"), 16) >> 18) / 1000 - time.time()) < 3600
 
 
-for test in sys.argv[1:] or ["points", "retention", "pause", "owner", "jump", "minority"]:
+for test in sys.argv[1:] or ["points", "retention", "pause", "owner", "earlier_format", "jump", "minority"]:
     with tempfile.TemporaryDirectory() as place:
         globals()[test](pathlib.Path(place))
     print(f"{test}: ok", flush=True)

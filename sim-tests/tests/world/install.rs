@@ -154,7 +154,7 @@ fn a_follower_that_lacks_nothing_gets_no_second_snapshot() {
     let mut cluster = Cluster::of(3);
     (cluster.config.log_keep_entries, cluster.config.log_transfer_bytes) = (0, 6_000);
     cluster.config.tuning.flush_every = Duration::from_secs(10);
-    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::recording());
     world.init();
     fill(&mut world, 1, 10);
     let all = world.ids();
@@ -174,6 +174,7 @@ fn a_follower_that_lacks_nothing_gets_no_second_snapshot() {
     world.net.heal();
     world.run_for(Duration::from_secs(60));
     assert!(is_converged(&world));
-    // The other one is that of the system shard.
-    assert_eq!(world.marks()["SnapshotOpened"], 2);
+    // The system shard gets new entries meanwhile, so it may need several snapshots.
+    let count = |text| world.trace().lines().iter().filter(|line| line.contains(text)).count();
+    assert_eq!(world.marks()["SnapshotOpened"] as usize - count("s0: snapshot installed"), 1);
 }

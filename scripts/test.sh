@@ -20,6 +20,7 @@ all_stages=("${stages[@]}" "${long_stages[@]}")
 everything=(--locked --release --workspace)
 programs=$CARGO_TARGET_DIR/release
 export SHARDFORGE_BIN=$programs/shardforge LAUNCHER_BIN=$programs/launcher TRANSFERS_BIN=$programs/examples/transfers
+export RUSTC_WRAPPER=$here/unoptimised-tests.sh
 # The tests must also pass on a disk that other files have mostly filled.
 export SHARDFORGE_STORAGE_DISK_WARN_PERCENT=98 SHARDFORGE_STORAGE_DISK_FULL_PERCENT=99
 # The seed comes from the commit's files, so a rebase without changes keeps it. An archive has no commit.

@@ -74,19 +74,19 @@ pub fn first_piece(text: &str, has_escapes: bool) -> Option<TextPiece<'_>> {
         [b'-', b'-', ..] => {
             (PieceKind::Space, run_of(bytes, |byte| !matches!(byte, b'\n' | b'\r')))
         }
-        [b'$', b'0'..=b'9', ..] => {
-            (PieceKind::Other, 1 + run_of(&bytes[1..], |byte| byte.is_ascii_digit()))
-        }
         [b'$', rest @ ..] => {
             let name_len = run_of(rest, |byte| is_word(byte) && byte != b'$');
             if rest.get(name_len) == Some(&b'$') {
                 let tag = &text[..name_len + 2];
                 return Some(OpenPiece::Dollar(tag.to_owned()).piece(text, tag.len()));
             }
-            (PieceKind::Other, 1)
+            // A parameter. Letters in it are an error, and begin no string with escapes.
+            (PieceKind::Other, 1 + name_len)
         }
         [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-            (PieceKind::Other, run_of(bytes, |byte| byte.is_ascii_alphanumeric() || byte == b'.'))
+            let len = run_of(bytes, |byte| byte.is_ascii_alphanumeric() || byte == b'.');
+            let ends_with_prefix = matches!(bytes[len - 1..], [b'e' | b'E', b'\'', ..]);
+            (PieceKind::Other, len - usize::from(ends_with_prefix))
         }
         [byte, ..] if is_word(*byte) => (PieceKind::Word, run_of(bytes, is_word)),
         [byte, ..] if byte.is_ascii_whitespace() => (PieceKind::Space, 1),

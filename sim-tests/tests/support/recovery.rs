@@ -60,7 +60,7 @@ fn a_seed_gives_the_same_trace_in_another_process() {
 }
 
 fn keeps_its_contract(name: &str, test: &'static str) {
-    let text = std::fs::read_to_string(format!("scenarios/{name}.toml")).unwrap();
+    let text = std::fs::read_to_string(format!("../io-sim/harness/scenarios/{name}.toml")).unwrap();
     for seed in seeds() {
         let report = run(seed, test, Named::parse(&text).unwrap());
         assert!(10 < report.committed, "too few transactions for a meaningful test: {report:?}");

@@ -16,6 +16,8 @@ cd -- "$root"
 stages=(setup fmt clippy docs build tests nodes conformance protocols pages instructions campaign fuzz)
 long_stages=(clients guides simulators bugs fuzz_node release dependencies)
 all_stages=("${stages[@]}" "${long_stages[@]}")
+# The tests of real nodes mostly wait. In a run of all stages, these use the idle processor. Their results do not depend on time.
+background=(instructions campaign fuzz)
 # With another selection of packages cargo compiles the network libraries again.
 everything=(--locked --release --workspace)
 programs=$CARGO_TARGET_DIR/release
@@ -187,14 +189,42 @@ table() {
 }
 verdict() { [[ $1 == 0 ]] && echo ok || echo FAILED; }
 
-for stage in "${stages[@]}"; do
-    printf '\n== %s: %s\n' "$stage" "$(about "$stage")"
-    stage_began=$SECONDS
+logs=$(mktemp -d)
+lane=
+trap '[[ -z $lane ]] || kill -- "-$lane" 2>/dev/null || true; rm -rf -- "$logs"' EXIT
+
+# Runs a stage, and writes its seconds and its exit code to a file.
+run_stage() {
+    local stage_began=$SECONDS code
     set +e
-    (set -e; "stage_$stage")
+    (set -e; "stage_$1")
     code=$?
     set -e
-    results+=("$stage $((SECONDS - stage_began)) $(verdict "$code")")
+    echo "$((SECONDS - stage_began)) $code" >"$logs/$1.result"
+}
+
+run_background() {
+    renice -n 19 -p "$BASHPID" >/dev/null
+    for stage in "${background[@]}"; do run_stage "$stage" >"$logs/$stage.log" 2>&1; done
+}
+
+for stage in "${stages[@]}"; do
+    printf '\n== %s: %s\n' "$stage" "$(about "$stage")"
+    if [[ $stage == nodes && ${#chosen[@]} == 0 ]]; then
+        # With job control the stages get a process group, which ends with this script.
+        set -m
+        run_background </dev/null &
+        set +m
+        lane=$!
+    fi
+    if [[ -n $lane && " ${background[*]} " == *" $stage "* ]]; then
+        wait
+        cat -- "$logs/$stage.log"
+    else
+        run_stage "$stage"
+    fi
+    read -r seconds code <"$logs/$stage.result"
+    results+=("$stage $seconds $(verdict "$code")")
     if [[ $code -ne 0 ]]; then
         failed=1
         [[ $keep_going == yes ]] || break

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Replays all fuzz corpora, then runs each fuzz target for a while.
 #
-#     scripts/fuzz.sh [--seconds 20] [--seed 1] [--quick] [TARGET...]
+#     scripts/fuzz.sh [--seconds 20] [--seed 1] [--unguided] [TARGET...]
 #
 # A target is a file in fuzz/fuzz_targets. Its corpus is the directory fuzz/corpus/<target>, its dictionary
 # the file fuzz/dictionaries/<target>.dict.
@@ -12,8 +12,8 @@
 # With seed 1 each run starts from the corpus alone, so its result does not depend on earlier runs. With any
 # other seed a run continues from the inputs that earlier runs with that seed have found.
 #
-# The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. With --quick they are not
-# optimised. The target that runs a node is then too slow, and is left out.
+# The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. With --unguided it uses the
+# libraries of the tests, and tries up to 10,000 mutations of each input of the corpus, for a second or two.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
@@ -21,13 +21,13 @@ cd -- "$root"
 
 seconds=20
 seed=1
-profile=fuzz
+guided=yes
 targets=()
 while [[ $# -gt 0 ]]; do
     case $1 in
         --seconds) seconds=${2:?--seconds needs a number}; shift ;;
         --seed) seed=${2:?--seed needs a number}; shift ;;
-        --quick) profile=fuzz-quick ;;
+        --unguided) guided=no ;;
         -*) sed -n '2,16s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 2 ;;
         *) targets+=("$1") ;;
     esac
@@ -35,14 +35,24 @@ while [[ $# -gt 0 ]]; do
 done
 if [[ ${#targets[@]} -eq 0 ]]; then
     for file in fuzz/fuzz_targets/*.rs; do
-        [[ $profile == fuzz-quick && $file == */sql_statements.rs ]] || targets+=("$(basename -- "$file" .rs)")
+        [[ -f $file ]] && targets+=("$(basename -- "$file" .rs)")
     done
 fi
+if [[ ${#targets[@]} -eq 0 ]]; then
+    echo "fuzz/fuzz_targets contains no targets"
+    exit 0
+fi
 
-# The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
-triple=x86_64-unknown-linux-gnu
-(cd fuzz && cargo build --locked --profile "$profile" --target "$triple" "${targets[@]/#/--bin=}")
-programs=$CARGO_TARGET_DIR/$triple/$profile
+if [[ $guided == yes ]]; then
+    # The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
+    triple=x86_64-unknown-linux-gnu
+    (cd fuzz && cargo build --locked --profile fuzz --target "$triple" --bins)
+    programs=$CARGO_TARGET_DIR/$triple/fuzz
+else
+    # With a test among the targets, the libraries have the same features as in scripts/test.sh.
+    cargo build --locked --release --workspace --test purity "${targets[@]/#/--bin=}"
+    programs=$CARGO_TARGET_DIR/release
+fi
 
 run() {
     local target=$1 binary corpus found artifacts words count inputs=() options
@@ -56,12 +66,19 @@ run() {
     options=(-artifact_prefix="$artifacts/" -timeout=10 -rss_limit_mb=2048 -print_final_stats=1)
     # One input of this target starts a node and runs many statements.
     [[ $target != sql_statements ]] || options+=(-timeout=60 -len_control=0 -max_len=2048)
-    [[ $profile != fuzz-quick ]] || options+=(-timeout=60)
     words=fuzz/dictionaries/$target.dict
     [[ -f $words ]] && options+=(-dict="$words")
     count=$(find ${inputs[@]:-/dev/null} -type f | wc -l)
     printf '\n-- %s: replaying %s inputs\n' "$target" "$count"
     "$binary" "${options[@]}" -runs=0 ${inputs[@]+"${inputs[@]}"} || return 1
+    if [[ $guided == no ]]; then
+        # libFuzzer chooses among several inputs by their coverage. So each input gets a run of its own.
+        for file in "$corpus"/*; do
+            [[ -s $file ]] || continue
+            "$binary" "${options[@]}" -seed="$seed" -keep_seed=1 -seed_inputs="$file" -runs=10000 -max_total_time=1 || return 1
+        done
+        return
+    fi
     printf '\n-- %s: fuzzing for %s s\n' "$target" "$seconds"
     # `exec` replaces this subshell, so that a signal to the subshell ends the target.
     exec "$binary" "${options[@]}" -seed="$seed" -max_total_time="$seconds" \

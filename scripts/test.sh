@@ -14,7 +14,7 @@ source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
 stages=(setup fmt clippy docs build tests nodes conformance protocols pages instructions campaign fuzz)
-long_stages=(clients guides simulators bugs fuzz_node release dependencies)
+long_stages=(clients guides simulators bugs coverage release dependencies)
 all_stages=("${stages[@]}" "${long_stages[@]}")
 # The tests of real nodes mostly wait. In a run of all stages, these use the idle processor. Their results do not depend on time.
 background=(instructions campaign fuzz)
@@ -45,12 +45,12 @@ about() {
         pages) echo "links, the generated reference, and the commands of the README and the tutorial" ;;
         instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
         campaign) echo "seeds of the simulator that depend on the commit" ;;
-        fuzz) echo "fuzz the targets that need no node, with coverage" ;;
+        fuzz) echo "replay the fuzz corpora, then mutate each of their inputs" ;;
         clients) echo "long: the other clients, the console and the commands" ;;
         guides) echo "long: the commands of the guides" ;;
         simulators) echo "long: 50 seeds of each recovery scenario under madsim and turmoil" ;;
         bugs) echo "long: the tests and the simulator find each planted bug" ;;
-        fuzz_node) echo "long: fuzz the statements of a node, with coverage" ;;
+        coverage) echo "long: fuzz each target with coverage, and with a seed from the commit" ;;
         release) echo "long: the program of cargo build --release contains no simulated clock" ;;
         dependencies) echo "long: cargo deny, which downloads advisories from GitHub" ;;
     esac
@@ -111,7 +111,7 @@ stage_campaign() {
     "$programs/campaign" run --base "$seed" --seeds 10 --no-shrink --folder "$CARGO_TARGET_DIR/short-campaign"
 }
 
-stage_fuzz() { "$here/fuzz.sh" --quick --seconds 10 --seed "$seed"; }
+stage_fuzz() { "$here/fuzz.sh" --unguided; }
 
 stage_clients() {
     step clients/api/run.py hostile floods manager limits
@@ -134,7 +134,7 @@ stage_bugs() {
     step "$here/campaign.sh" bugs --ranges 1
 }
 
-stage_fuzz_node() { "$here/fuzz.sh" --seconds 120 --seed "$seed" sql_statements; }
+stage_coverage() { "$here/fuzz.sh" --seconds 60 --seed "$seed"; }
 
 stage_dependencies() {
     command -v cargo-deny >/dev/null || cargo install --locked cargo-deny

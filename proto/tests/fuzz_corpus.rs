@@ -84,7 +84,8 @@ fn seeds_are_frames_of_this_version() {
         version_max: shardforge_core::base::format::ClusterVersion::NEWEST,
     };
     let reply = RaftMessage::Reply { id: transfer, reply: RaftReply::HigherVote(ballot) };
-    let ask = VoteAsk { ballot, last_log: Some(position), transfer: false, longest_since: Some(4) };
+    let ask =
+        VoteAsk { ballot, last_log: Some(position), transfer_from: None, longest_since: Some(4) };
     let end = LogEnd { incarnation: 4, term: 3, leads: true, last_log: Some(position) };
     let end = RaftMessage::Reply { id: transfer, reply: RaftReply::LogEnd(end) };
     let asked = [RaftRequest::LogEnd, RaftRequest::Vote(ask)].map(raft);

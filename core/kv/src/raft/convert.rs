@@ -1,6 +1,6 @@
 //! Conversions between openraft's types and those of this module.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 
 use super::message::{
     Ballot, Membership, RaftReply, RaftRequest, SnapshotMeta, StoredMembership, VoteAsk,
@@ -159,23 +159,33 @@ pub(super) fn append_rpc(
     })
 }
 
-pub(super) fn append_reply(response: &AppendEntriesResponse<TypeConfig>) -> RaftReply {
-    match response {
-        AppendEntriesResponse::Success => RaftReply::Appended,
-        AppendEntriesResponse::PartialSuccess(id) => {
-            RaftReply::AppendedUpTo(positions(id.as_ref()))
-        }
-        AppendEntriesResponse::Conflict => RaftReply::Conflict,
-        AppendEntriesResponse::HigherVote(higher) => RaftReply::HigherVote(ballot(higher)),
+/// Returns the last entry that a follower has if it accepts the whole request.
+pub(super) fn append_end(rpc: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)
+}
+
+/// Converts the result of a request with the [`append_end`] `end`.
+pub(super) fn append_reply(end: Option<LogId>, result: &AppendResult<TypeConfig>) -> RaftReply {
+    match result {
+        Ok(accepted) if *accepted == end => RaftReply::Appended,
+        Ok(accepted) => RaftReply::AppendedUpTo(positions(accepted.as_ref())),
+        Err(AppendError::Conflict { .. }) => RaftReply::Conflict,
+        Err(AppendError::HigherVote(higher)) => RaftReply::HigherVote(ballot(higher)),
     }
 }
 
-pub(super) fn append_response(reply: RaftReply) -> Option<AppendEntriesResponse<TypeConfig>> {
+/// Returns `None` if the reply does not fit the request.
+pub(super) fn append_response(
+    rpc: &AppendEntriesRequest<TypeConfig>,
+    reply: RaftReply,
+) -> Option<AppendResult<TypeConfig>> {
     match reply {
-        RaftReply::Appended => Some(AppendEntriesResponse::Success),
-        RaftReply::AppendedUpTo(at) => Some(AppendEntriesResponse::PartialSuccess(log_ids(at))),
-        RaftReply::Conflict => Some(AppendEntriesResponse::Conflict),
-        RaftReply::HigherVote(higher) => Some(AppendEntriesResponse::HigherVote(vote(higher))),
+        RaftReply::Appended => Some(Ok(append_end(rpc))),
+        RaftReply::AppendedUpTo(at) => Some(Ok(log_ids(at))),
+        RaftReply::Conflict => {
+            Some(Err(AppendError::Conflict { log_id: rpc.prev_log_id?, hint: None }))
+        }
+        RaftReply::HigherVote(higher) => Some(Err(AppendError::HigherVote(vote(higher)))),
         RaftReply::Voted { .. }
         | RaftReply::LogEnd(_)
         | RaftReply::Transferred(_)
@@ -191,7 +201,7 @@ pub(super) fn vote_ask(rpc: &VoteRequest<TypeConfig>) -> VoteAsk {
     VoteAsk {
         ballot: ballot(&rpc.vote),
         last_log: positions(rpc.last_log_id.as_ref()),
-        transfer: rpc.leadership_transfer,
+        transfer_from: rpc.leadership_transfer_from.as_ref().map(ballot),
         longest_since: None,
     }
 }
@@ -200,7 +210,7 @@ pub(super) fn vote_rpc(ask: VoteAsk) -> VoteRequest<TypeConfig> {
     VoteRequest {
         vote: vote(ask.ballot),
         last_log_id: log_ids(ask.last_log),
-        leadership_transfer: ask.transfer,
+        leadership_transfer_from: ask.transfer_from.map(vote),
     }
 }
 

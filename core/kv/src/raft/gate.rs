@@ -82,7 +82,7 @@ impl VoteGate {
     /// this node started. Such a candidate has every committed entry that is left on any node.
     pub(super) fn allows(&self, now: Mono, incarnation: u64, ask: Option<&VoteAsk>) -> bool {
         let promised = now < self.start_until.get() || now < self.grant_until.get();
-        let transfer = ask.is_some_and(|ask| ask.transfer);
+        let transfer = ask.is_some_and(|ask| ask.transfer_from.is_some());
         let has_compared_all = ask.is_some_and(|ask| ask.longest_since == Some(incarnation));
         (self.is_trusted() || has_compared_all) && (transfer || !promised)
     }
@@ -109,7 +109,12 @@ mod tests {
 
     fn ask(transfer: bool) -> VoteAsk {
         let ballot = Ballot { term: 2, node: NodeId(256), committed: false };
-        VoteAsk { ballot, last_log: None, transfer, longest_since: None }
+        VoteAsk {
+            ballot,
+            last_log: None,
+            transfer_from: transfer.then_some(ballot),
+            longest_since: None,
+        }
     }
 
     fn at(ms: u64) -> Mono {

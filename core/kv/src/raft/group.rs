@@ -112,7 +112,7 @@ impl GroupConfig {
             enable_pre_vote: Some(true),
             // The disk of a follower may have lost entries. Send them again.
             allow_log_reversion: Some(true),
-            backoff: format!("{}ms", self.heartbeat_ms * 2),
+            backoff: Some(format!("{}ms", self.heartbeat_ms * 2)),
             enable_leader_restore: Some(false),
             ..Config::default()
         };

@@ -14,7 +14,6 @@ use super::ports::{AppliedState, ApplyEntry, SnapshotSink, StateMachine};
 use super::types::{CommittedLeader, LogId, RaftSnapshotMeta, RaftStoredMembership, TypeConfig};
 use crate::step::channel::watch;
 use crate::storage::log::LogPosition;
-use shardforge_base::id::NodeId;
 
 /// The value that openraft passes around as a snapshot.
 pub(super) enum SnapshotHandle {
@@ -25,7 +24,7 @@ pub(super) enum SnapshotHandle {
     Received(Box<dyn SnapshotSink>, Rc<Cell<u64>>),
 }
 
-type RaftSnapshot = Snapshot<CommittedLeader, NodeId, super::message::MemberInfo, SnapshotHandle>;
+type RaftSnapshot = Snapshot<CommittedLeader, super::types::RaftMembership, SnapshotHandle>;
 
 /// Adapter between openraft and the replica's state machine. Clones share it.
 #[derive(Clone)]

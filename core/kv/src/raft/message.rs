@@ -242,9 +242,9 @@ pub struct VoteAsk {
     pub ballot: Ballot,
     /// The candidate's last entry.
     pub last_log: Option<LogPosition>,
-    /// Whether the leader has requested this election to transfer its leadership. Its lease then does not
+    /// The leader that has requested this election to transfer its leadership. Its lease then does not
     /// prevent a vote.
-    pub transfer: bool,
+    pub transfer_from: Option<Ballot>,
     /// Set if the candidate has received the log ends of all other voters and none is longer than its own. The
     /// value is the incarnation in which the receiver of this request sent its log end.
     pub longest_since: Option<u64>,

@@ -20,8 +20,8 @@ use openraft::network::{
     RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::{OptionalSend, errors};
@@ -178,7 +178,7 @@ impl Peers {
 }
 
 /// Replies to a stream of appends.
-type Appended<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Appended<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Creates a client for each peer.
 pub(super) struct Network(pub(super) Rc<Peers>);
@@ -270,7 +270,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let first = rpc.entries.first().map(|entry| entry.log_id.index);
         if first.is_some_and(|first| first < self.peers.log.given_up()) {
             let reason = "follower needs entries that are about to be purged";
@@ -291,7 +291,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
             };
             let reply = self.ask(probe, RPCTypes::AppendEntries, wait).await?;
             if reply != RaftReply::Appended {
-                return convert::append_response(reply).ok_or_else(|| self.unexpected_reply());
+                return convert::append_response(&rpc, reply)
+                    .ok_or_else(|| self.unexpected_reply());
             }
         }
         if let Some(first) = first {
@@ -303,7 +304,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             self.peers.appends.borrow_mut().remove(&self.target);
         }
         self.silent = reply.is_err();
-        convert::append_response(reply?).ok_or_else(|| self.unexpected_reply())
+        convert::append_response(&rpc, reply?).ok_or_else(|| self.unexpected_reply())
     }
 
     /// Sends one request at a time, and skips those that only contain a new commit position. The next entries
@@ -352,7 +353,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeader, NodeId, MemberInfo, SnapshotHandle>,
+        snapshot: Snapshot<CommittedLeader, super::types::RaftMembership, SnapshotHandle>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {

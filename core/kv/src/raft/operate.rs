@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use openraft::ServerState;
-use openraft::errors::{InitializeError, RaftError as OpenraftError};
+use openraft::errors::RaftError as OpenraftError;
 
 use super::convert;
 use super::error::RaftError;
@@ -27,12 +27,7 @@ impl RaftGroup {
     /// [`RaftError::Stopped`] if the group is shut down.
     pub async fn initialize(&self, members: BTreeMap<NodeId, MemberInfo>) -> Result<(), RaftError> {
         self.raft().initialize(members).await.map_err(|e| match e {
-            OpenraftError::APIError(InitializeError::NotAllowed(e)) => {
-                RaftError::NotAllowed(e.to_string())
-            }
-            OpenraftError::APIError(InitializeError::NotInMembers(e)) => {
-                RaftError::NotAllowed(e.to_string())
-            }
+            OpenraftError::APIError(refusal) => RaftError::NotAllowed(refusal.to_string()),
             OpenraftError::Fatal(_) => RaftError::Stopped,
         })
     }
@@ -74,7 +69,8 @@ impl RaftGroup {
     pub(super) async fn abstain(&self, term: u64) -> bool {
         let ballot = Ballot { term, node: NodeId::default(), committed: false };
         let last_log = self.0.log.borrow().last();
-        let ask = VoteAsk { ballot, last_log, transfer: true, longest_since: None };
+        let transfer_from = self.inner().log.borrow().vote();
+        let ask = VoteAsk { ballot, last_log, transfer_from, longest_since: None };
         self.raft().vote(convert::vote_rpc(ask)).await.is_ok()
     }
 

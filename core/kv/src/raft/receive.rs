@@ -57,8 +57,9 @@ impl RaftGroup {
                 if self.is_installing() {
                     return Some(RaftReply::Refused);
                 }
+                let end = convert::append_end(&rpc);
                 let response = raft.append_entries(rpc).await.ok()?;
-                Some(convert::append_reply(&response))
+                Some(convert::append_reply(end, &response))
             }
             RaftRequest::Vote(ask) => {
                 if !self.may_vote(from, &ask) {

@@ -58,6 +58,14 @@ impl openraft_rt::Instant for StepInstant {
     fn now() -> Self {
         Self(ambient::current().now().mono)
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        Some(*self + duration).filter(|later| *later - *self == duration)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Some(*self - duration).filter(|earlier| *self - *earlier == duration)
+    }
 }
 
 /// Random numbers from the stepper's generator.

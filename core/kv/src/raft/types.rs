@@ -21,12 +21,11 @@ pub(super) type LeaderId = leader_id_std::LeaderId<u64, NodeId>;
 pub(super) type CommittedLeader = leader_id_std::CommittedLeaderId<u64>;
 pub(super) type LogId = openraft::LogId<CommittedLeader>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
-pub(super) type Payload = openraft::EntryPayload<ProposedCommand, NodeId, MemberInfo>;
+pub(super) type Payload = openraft::EntryPayload<ProposedCommand, RaftMembership>;
 pub(super) type Entry = openraft::Entry<CommittedLeader, Payload>;
 pub(super) type RaftMembership = openraft::Membership<NodeId, MemberInfo>;
-pub(super) type RaftStoredMembership =
-    openraft::StoredMembership<CommittedLeader, NodeId, MemberInfo>;
-pub(super) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeader, NodeId, MemberInfo>;
+pub(super) type RaftStoredMembership = openraft::StoredMembership<CommittedLeader, RaftMembership>;
+pub(super) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeader, RaftMembership>;
 
 /// Ends the wait for the result of a proposal.
 pub(super) type ProposalCloser =
@@ -63,6 +62,8 @@ impl RaftTypeConfig for TypeConfig {
     type R = ApplyAnswer;
     type NodeId = NodeId;
     type Node = MemberInfo;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, MemberInfo>;
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;

@@ -194,7 +194,6 @@ fn command() -> Command {
             Part::Ingest { txn: txn(), at, index: false, remember: true, rows: packer.take() },
             Part::OracleLimit(at),
             Part::PlaceFence { table: TableId(16_384), version: 4, txn: txn() },
-            Part::LiftFence { table: TableId(16_384), txn: txn() },
             Part::NodeDead { node: NodeId::machine(3), incarnation: Incarnation(7) },
         ],
     }
@@ -245,7 +244,7 @@ fn group_records() -> [Case; 11] {
         versioned(format::ORACLE_LIMIT, Timestamp::from_unix_ms(1_700_000_000_000)),
         versioned(format::CLOCK_HISTORY, ClockHistory::from_text("1,0 900,5,800").unwrap()),
         versioned(format::THRESHOLD, Timestamp::from_unix_ms(1_700_000_000_000)),
-        versioned(format::FENCE, Fence { version: 4, owner: Some(txn()), before: 2 }),
+        versioned(format::FENCE, Fence { version: 4, owner: txn() }),
         versioned(format::DEAD_NODE, Incarnation(7)),
         versioned(format::PREPARED, prepared()),
     ]

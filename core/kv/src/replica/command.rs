@@ -69,13 +69,6 @@ pub enum Part {
         /// The schema change that places the fence.
         txn: TxnId,
     },
-    /// Restores the previous fence if `txn` placed the present one. No longer proposed, but old logs may contain it.
-    LiftFence {
-        /// The fenced table.
-        table: TableId,
-        /// The schema change that placed the fence.
-        txn: TxnId,
-    },
     /// Declares an incarnation of a node dead.
     NodeDead {
         /// The dead node.
@@ -179,7 +172,6 @@ impl Part {
             Self::OracleLimit(_)
             | Self::OraclePeriod(..)
             | Self::PlaceFence { .. }
-            | Self::LiftFence { .. }
             | Self::NodeDead { .. }
             | Self::Settle { .. }
             | Self::Scrub(_)

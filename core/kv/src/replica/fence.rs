@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use super::command::Part;
 use super::error::ReplicaError;
 use super::proposer::Tail;
-use super::replica::{Leader, Replica};
+use super::replica::Replica;
 use super::request::{FenceBody, ShardResponse};
 use crate::knob;
 use shardforge_base::id::{TableId, TxnId};
@@ -24,8 +24,6 @@ use shardforge_base::time::Mono;
 /// The leader's volatile state of its fences. A new leader starts with an empty one.
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    /// Versions of fences that are proposed and not applied yet.
-    proposed: BTreeMap<TableId, u32>,
     /// Descriptor versions that are known to be published.
     published: BTreeMap<TableId, u32>,
     /// For fences without a published descriptor: the transaction that placed the fence, and when its coordinator
@@ -61,22 +59,11 @@ impl Replica {
         let term = self.enter().await?;
         let FenceBody { table, version, txn } = *body;
         crate::mark!(FenceProposed, self.shard(), txn.node);
-        {
-            let now = self.ports.clock.now().mono;
-            let fences = &mut self.leader.borrow_mut().fences;
-            fences.owners.insert(table, (txn, Some(now)));
-            // Commits evaluated from now on see this version. Those evaluated earlier precede the fence in the log.
-            let proposed = fences.proposed.entry(table).or_default();
-            *proposed = (*proposed).max(version);
-        }
-        let placed = self.propose(term, Part::PlaceFence { table, version, txn }, Tail::default());
-        let placed = placed.await;
-        let mut leader = self.leader.borrow_mut();
-        if leader.term == term && leader.fences.proposed.get(&table) == Some(&version) {
-            leader.fences.proposed.remove(&table);
-        }
-        drop(leader);
-        placed.map(|()| ShardResponse::Done)
+        let now = self.ports.clock.now().mono;
+        self.leader.borrow_mut().fences.owners.insert(table, (txn, Some(now)));
+        // Commits evaluated from now on see this version. Those evaluated earlier precede the fence in the log.
+        self.propose(term, Part::PlaceFence { table, version, txn }, Tail::default()).await?;
+        Ok(ShardResponse::Done)
     }
 
     /// Removes the fences of tables that do not exist any more. The threshold must be above the end of every transaction
@@ -104,15 +91,7 @@ impl Replica {
     ///
     /// [`ReplicaError::WrongSchema`] if it is older.
     pub(super) fn check_fence(&self, index_ref: IndexRef) -> Result<(), ReplicaError> {
-        self.check_fence_of(&self.leader.borrow(), index_ref)
-    }
-
-    pub(super) fn check_fence_of(
-        &self,
-        leader: &Leader,
-        index_ref: IndexRef,
-    ) -> Result<(), ReplicaError> {
-        let proposed = leader.fences.proposed.get(&index_ref.table).copied().unwrap_or(0);
+        let proposed = self.proposer.borrow().fence(index_ref.table);
         let fence = proposed.max(self.ports.machine.fence(index_ref.table));
         if index_ref.version < fence { Err(ReplicaError::WrongSchema) } else { Ok(()) }
     }
@@ -129,7 +108,7 @@ impl Replica {
         let is_open = |table, version| published.get(&table).is_none_or(|known| *known < version);
         let mut fences = self.ports.machine.fences(is_open);
         fences.retain(|(table, _, owner)| {
-            let Some(owner) = *owner else { return true };
+            let owner = *owner;
             let known = owners.entry(*table).or_insert((owner, Some(now)));
             if known.0 != owner {
                 *known = (owner, Some(now));

@@ -61,10 +61,8 @@ const TOPOLOGY: &[u8] = b"topology";
 pub struct Fence {
     /// The lowest accepted descriptor version.
     pub version: u32,
-    /// The transaction that placed it; `None` if the fence was lifted.
-    pub owner: Option<TxnId>,
-    /// The version before this fence was placed, for old logs that lift it.
-    pub before: u32,
+    /// The transaction that placed it.
+    pub owner: TxnId,
 }
 
 #[derive(Debug, Default)]
@@ -296,7 +294,6 @@ impl Machine {
             Part::PlaceFence { table, version, txn } => {
                 self.place_fence(table, version, txn, batch)
             }
-            Part::LiftFence { table, txn } => self.lift_fence(table, txn, batch),
             Part::RemoveFences(tables) => self.remove_fences(&tables, batch),
             Part::NodeDead { node, incarnation } => self.declare_dead(node, incarnation, batch),
             Part::RaiseThreshold { up_to, all } => self.raise_threshold(up_to, all, batch),
@@ -523,10 +520,6 @@ mod tests {
         assert_eq!(second.applied().position, Some(LogPosition { term: 2, index: 4 }));
         assert_eq!(second.threshold(), Timestamp(8));
         assert_eq!((second.fence(table), second.oracle_limit()), (5, Timestamp(9)));
-        apply(&second, 5, 2, vec![Part::LiftFence { table, txn: other }]);
-        assert_eq!(second.fence(table), 5, "lifted by another transaction");
-        apply(&second, 6, 2, vec![Part::LiftFence { table, txn }]);
-        assert_eq!(second.fence(table), 3);
     }
 
     #[test]

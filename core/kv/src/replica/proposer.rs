@@ -3,7 +3,8 @@
 //! Only a few entries are in flight at a time. Parts that arrive meanwhile are collected into the next entry. Latches
 //! and locks are released by a task of its own, so this also happens if the statement is cancelled.
 
-use std::collections::VecDeque;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use super::command::{Command, Part, ScrubOrder};
@@ -14,7 +15,7 @@ use crate::knob;
 use crate::raft::{ApplyAnswer, ProposeError};
 use crate::shard::map::FIRST_EPOCH;
 use crate::step::channel::oneshot;
-use shardforge_base::id::TxnId;
+use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::limit;
 
 /// Space for the command's other fields, in bytes.
@@ -40,6 +41,8 @@ pub(super) struct Tail {
     pub(super) ended: Option<TxnId>,
     /// Whether the part prepares a transaction, whose outcome must be found out later.
     prepares: bool,
+    /// The table and the version, if the part places a fence.
+    fence: Option<(TableId, u32)>,
     sender: Option<oneshot::Sender<Result<(), ReplicaError>>>,
 }
 
@@ -67,12 +70,34 @@ pub(super) struct Proposer {
     in_flight: usize,
     /// Whether a part in the queue needs an entry now.
     is_due: bool,
+    /// The fences that are in the queue or in flight: a table and a version, with the number of their proposals.
+    /// A repeated proposal can be refused while the first one is still in the log.
+    fences: BTreeMap<(TableId, u32), usize>,
 }
 
 impl Proposer {
     /// Whether the outcome of each proposal is known.
     pub(super) fn is_idle(&self) -> bool {
         self.in_flight == 0 && self.queue.is_empty()
+    }
+
+    /// Returns the highest version among the fences of a table whose outcome is not known yet. It is 0 without one.
+    pub(super) fn fence(&self, table: TableId) -> u32 {
+        if self.fences.is_empty() {
+            return 0;
+        }
+        let highest = self.fences.range((table, 0)..=(table, u32::MAX)).next_back();
+        highest.map_or(0, |((_, version), _)| *version)
+    }
+
+    /// Forgets one proposal of a fence, whose outcome is known.
+    fn end_fence(&mut self, fence: (TableId, u32)) {
+        if let Entry::Occupied(mut proposals) = self.fences.entry(fence) {
+            *proposals.get_mut() -= 1;
+            if *proposals.get() == 0 {
+                proposals.remove();
+            }
+        }
     }
 
     /// Whether a part is not due, although no request waits to propose it.
@@ -190,6 +215,10 @@ impl Replica {
         }
         let (sender, answer) = oneshot::channel();
         tail.sender = Some(sender);
+        if let Part::PlaceFence { table, version, .. } = part {
+            tail.fence = Some((table, version));
+            *proposer.fences.entry((table, version)).or_default() += 1;
+        }
         proposer.queued_bytes += size;
         proposer.queue.push_back(Proposal { term, part, tail });
         Ok(answer)
@@ -230,7 +259,10 @@ impl Replica {
             self.watch_prepared(term);
         }
         self.watch_spills(term);
-        for Tail { latch, ended, sender, .. } in tails {
+        for Tail { latch, ended, fence, sender, .. } in tails {
+            if let Some(fence) = fence {
+                self.proposer.borrow_mut().end_fence(fence);
+            }
             if let (Some(txn), Ok(())) = (ended, &result) {
                 self.leader.borrow_mut().locks.release(txn);
             }

@@ -142,7 +142,7 @@ impl Replica {
 
         // Take the lock only if it is free now.
         if locking {
-            self.check_fence_of(&leader, body.index_ref).ok()?;
+            self.check_fence(body.index_ref).ok()?;
             let now = self.ports.clock.now().mono;
             match leader.locks.acquire(body.txn, key, body.lock, false, now) {
                 Ok(Acquired::Granted(token)) if token.term == term => tokens.push(token),

@@ -194,6 +194,10 @@ pub(crate) struct SimGroup {
     next: Cell<u64>,
     log: RefCell<VecDeque<InFlight>>,
     replica: RefCell<Option<Weak<Replica>>>,
+    /// The time that a new entry needs to commit, besides the drawn lag.
+    pub(crate) delay: Cell<Duration>,
+    /// Whether new proposals fail although the term goes on. A leader without a lease does that.
+    pub(crate) refuses: Cell<bool>,
 }
 
 impl SimGroup {
@@ -211,6 +215,8 @@ impl SimGroup {
             next: Cell::new(0),
             log: RefCell::default(),
             replica: RefCell::default(),
+            delay: Cell::default(),
+            refuses: Cell::default(),
         })
     }
 
@@ -296,7 +302,7 @@ impl Consensus for SimGroup {
         term: u64,
         command: Bytes,
     ) -> LocalBoxFuture<'static, Result<ApplyAnswer, ProposeError>> {
-        if !self.serving.get() {
+        if !self.serving.get() || self.refuses.get() {
             return Box::pin(async { Err(ProposeError::NotLeader { hint: None }) });
         }
         if term != self.term.get() {
@@ -307,8 +313,13 @@ impl Consensus for SimGroup {
         self.log.borrow_mut().push_back(InFlight { number, term, command, sender });
         let me = self.me.clone();
         let lag = self.sim.lag();
+        let delay = Some(self.delay.get()).filter(|delay| !delay.is_zero());
+        let delay = delay.map(|delay| self.sim.sleep(delay));
         self.sim.start(async move {
             lag.await;
+            if let Some(delay) = delay {
+                delay.await;
+            }
             if let Some(me) = me.upgrade() {
                 me.commit(number);
             }

@@ -216,10 +216,7 @@ impl Model {
                 shard.frozen.take_if(|(frozen_merge, _)| *frozen_merge == merge);
                 ensure!(self.topology.merges.proposed != Some(merge), Topology, "{merge:?} thaws");
             }
-            Part::RaiseThreshold { .. }
-            | Part::LiftFence { .. }
-            | Part::NodeDead { .. }
-            | Part::Scrub(_) => {}
+            Part::RaiseThreshold { .. } | Part::NodeDead { .. } | Part::Scrub(_) => {}
         }
         Ok(())
     }

@@ -13,10 +13,7 @@ impl Machine {
     }
 
     /// Returns the fences that `wanted` selects by table and version, each with the transaction that placed it.
-    pub fn fences(
-        &self,
-        wanted: impl Fn(TableId, u32) -> bool,
-    ) -> Vec<(TableId, u32, Option<TxnId>)> {
+    pub fn fences(&self, wanted: impl Fn(TableId, u32) -> bool) -> Vec<(TableId, u32, TxnId)> {
         let state = self.state.borrow();
         let wanted = state.fences.iter().filter(|(table, fence)| wanted(**table, fence.version));
         wanted.map(|(table, fence)| (*table, fence.version, fence.owner)).collect()
@@ -34,18 +31,9 @@ impl Machine {
         state.spills.fenced(txn, table, fence.version, version, batch);
         // If two transactions proposed the same version, the first one has failed.
         if fence.version <= version {
-            *fence = Fence { version, owner: Some(txn), before: fence.version };
+            *fence = Fence { version, owner: txn };
         }
         batch.put(Family::Meta, keyed(FENCE, table.0), to_versioned(format::FENCE, fence));
-    }
-
-    pub(super) fn lift_fence(&self, table: TableId, txn: TxnId, batch: &mut WriteBatch) {
-        let mut state = self.state.borrow_mut();
-        let Some(fence) = state.fences.get_mut(&table) else { return };
-        if fence.owner == Some(txn) {
-            *fence = Fence { version: fence.before, owner: None, before: fence.before };
-            batch.put(Family::Meta, keyed(FENCE, table.0), to_versioned(format::FENCE, fence));
-        }
     }
 
     pub(super) fn remove_fences(&self, tables: &[TableId], batch: &mut WriteBatch) {

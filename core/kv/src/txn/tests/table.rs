@@ -119,6 +119,34 @@ async fn fence_as(world: &World, node: NodeId, version: u32) {
     assert_eq!(replica.serve(Rc::new(request)).await, Ok(ShardResponse::Done));
 }
 
+/// Seed 45671838.
+#[test]
+fn a_fence_in_the_log_holds_after_its_repetition_was_refused() {
+    with(|world| async move {
+        let group = Rc::clone(&world.hosts[1].group);
+        let old = begin(&world);
+        write(&old, 1).await.unwrap();
+        let ddl = begin(&world);
+        ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
+        let fence = FenceBody { table: TABLE, version: 2, txn: ddl.id() };
+        let place = || {
+            let body = RequestBody::PlaceFence(fence);
+            let request = Rc::new(ShardRequest { shard: ShardId(1), epoch: Epoch(1), body });
+            let replica = Rc::clone(&world.hosts[1].replica);
+            async move { drop(replica.serve(request).await) }
+        };
+
+        // The first proposal waits for a majority, and the leader refuses the second one.
+        group.delay.set(Duration::from_secs(5));
+        let _first = world.sim.start(place());
+        world.sim.sleep(Duration::from_secs(1)).await;
+        group.refuses.set(true);
+        place().await;
+        group.refuses.set(false);
+        assert_eq!(old.commit().await, Err(TxnError::WrongSchema));
+    });
+}
+
 #[test]
 fn a_fence_is_abandoned_once_its_node_is_dead() {
     with(|world| async move {

@@ -1,10 +1,8 @@
-//! Stops openraft's election timer while no election can start.
+//! Decides when openraft may start an election by itself.
 //!
-//! openraft checks its election timeout about a hundred times a second in every group, and each check wakes the
-//! node. Most checks cannot start an election. A leader does not start one, and a follower does not until the
-//! lease of its leader and the shortest election timeout have passed. The timer is stopped until then.
-//! Afterwards it runs at the same times as if it had never stopped, so elections start when they would have
-//! started.
+//! openraft knows neither the vote gate nor quiet leaders, and it does not see the appends that a replica refuses during an
+//! installation. So its elections are off until the leader has been silent for its lease and the shortest election timeout.
+//! openraft then adds its random part of the timeout. A group whose elections are off has no timer in openraft.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,8 +16,8 @@ use shardforge_base::time::Mono;
 const LEADER_CHECK: Duration = Duration::from_secs(60);
 
 impl RaftGroup {
-    /// Starts a task that runs openraft's timer only while an election can start.
-    pub(super) fn rest(&self) {
+    /// Starts a task that calls [`Self::switch_elections`] whenever the role or the time may change its result.
+    pub(super) fn watch_election_time(&self) {
         let weak = Rc::downgrade(&self.0);
         let step = self.inner().step.clone();
         let mut server = self.inner().server.clone();
@@ -29,7 +27,7 @@ impl RaftGroup {
                 let Some(group) = weak.upgrade().map(Self) else { return };
                 let now = step.now().mono;
                 let quiet_until = group.quiet_until(now);
-                group.raft().runtime_config().tick(quiet_until <= now);
+                group.switch_elections();
                 drop(group);
                 // Messages from the same leader do not change the server metrics, so check again after a
                 // timeout.
@@ -43,14 +41,27 @@ impl RaftGroup {
         });
     }
 
+    /// Turns openraft's elections on if this replica may start one now, and off otherwise.
+    pub(super) fn switch_elections(&self) {
+        let now = self.inner().step.now().mono;
+        let is_allowed = self.quiet_until(now) <= now && self.may_stand();
+        let switches = self.raft().runtime_config();
+        // Each call of `elect` wakes openraft.
+        if switches.is_elect_enabled() != is_allowed {
+            switches.elect(is_allowed);
+        }
+    }
+
     /// The earliest time at which this replica may start an election, as seen at `now`.
     fn quiet_until(&self, now: Mono) -> Mono {
         let shortest = Duration::from_millis(self.config().election_timeout_ms);
         if self.leads().is_some() {
             return now + LEADER_CHECK;
         }
-        // During an election the vote is not committed, and there is no lease to wait for.
-        let follows = self.inner().log.borrow().vote().is_some_and(|vote| vote.committed);
+        // There is no lease to wait for during an election, or after the leader has begun a transfer.
+        let vote = self.inner().log.borrow().vote();
+        let follows = vote
+            .is_some_and(|vote| vote.committed && self.inner().void_term.get() != Some(vote.term));
         if follows {
             self.inner().gate.heard_until() + shortest + self.election_delay()
         } else {

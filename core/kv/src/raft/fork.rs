@@ -39,7 +39,7 @@ impl RaftGroup {
 
     fn set_fork(&self, peer: NodeId, committed: LogPosition) {
         self.0.fork.set(Some((peer, committed)));
-        self.raft().runtime_config().elect(false);
+        self.switch_elections();
     }
 
     fn last_commit(&self) -> Option<LogPosition> {

@@ -145,7 +145,7 @@ pub(super) struct Inner {
     pub(super) server: watch::Receiver<RaftServerMetrics<TypeConfig>>,
     pub(super) data: watch::Receiver<RaftDataMetrics<TypeConfig>>,
     pub(super) budget: Cell<LogBudget>,
-    /// The term whose lease is void because this node started a leadership transfer.
+    /// The term whose lease is void, because its leader has begun a transfer of the leadership.
     pub(super) void_term: Cell<Option<u64>>,
     leader: watch::Sender<LeaderState>,
     /// Cached membership for [`RaftGroup::status`].
@@ -267,7 +267,7 @@ impl RaftGroup {
         group.guard_start();
         group.ask_around();
         group.beat();
-        group.rest();
+        group.watch_election_time();
         group.watch_leadership();
         Ok(group)
     }

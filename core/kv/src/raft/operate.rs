@@ -45,8 +45,8 @@ impl RaftGroup {
         self.end_failed_transfer();
     }
 
-    /// Ends this leader's term after a while, with a vote for no node. openraft never gives up a transfer, and sends no
-    /// heartbeats during it. Suspect followers would neither recover nor start an election.
+    /// Ends this leader's term after a while, with a vote for no node. openraft sends no heartbeats during a transfer, and
+    /// the elections of a leader are off. Suspect followers would neither recover nor start an election.
     fn end_failed_transfer(&self) {
         let Some(term) = self.leads() else { return };
         let weak = Rc::downgrade(&self.0);

@@ -95,7 +95,10 @@ impl RaftGroup {
                 crate::mark!(TransferReceived, self.config().group, from);
                 // The lease of the old leader is void. If the next leader does not start an election, this node
                 // may do so at once.
-                raft.runtime_config().tick(true);
+                if self.inner().log.borrow().vote() == Some(ballot) {
+                    self.inner().void_term.set(Some(ballot.term));
+                    self.switch_elections();
+                }
                 let answer = raft.handle_transfer_leader(request).await.ok()?;
                 Some(RaftReply::Transferred(answer.is_ok()))
             }

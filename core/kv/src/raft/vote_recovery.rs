@@ -159,7 +159,7 @@ impl RaftGroup {
         inner.lacks_vote.set(lacks_vote);
         inner.gate.distrust();
         inner.log.distrust();
-        self.raft().runtime_config().elect(false);
+        self.switch_elections();
         inner.peers.stood.send_if_modified(|_| true);
     }
 
@@ -184,7 +184,7 @@ impl RaftGroup {
         if self.may_stand() {
             return;
         }
-        self.raft().runtime_config().elect(false);
+        self.switch_elections();
         let weak = Rc::downgrade(&self.0);
         let step = self.0.step.clone();
         let until = self.0.gate.start_until().max(self.0.stands_from);
@@ -195,12 +195,13 @@ impl RaftGroup {
                 step.sleep(Duration::from_millis(pause)).await;
             }
             if let Some(group) = weak.upgrade().map(Self) {
-                group.raft().runtime_config().elect(group.may_stand());
+                group.switch_elections();
             }
         });
     }
 
-    fn may_stand(&self) -> bool {
+    /// Whether the state of this replica allows it to be a candidate.
+    pub(super) fn may_stand(&self) -> bool {
         let has_waited = self.0.gate.start_until() <= self.0.step.now().mono;
         self.is_whole()
             && self.fork().is_none()
@@ -213,7 +214,7 @@ impl RaftGroup {
         crate::mark!(TrustRestored, self.config().group);
         self.0.gate.trust();
         self.0.log.trust();
-        self.raft().runtime_config().elect(self.may_stand());
+        self.switch_elections();
     }
 
     /// Whether this node's log holds all entries that the node may have acknowledged.

@@ -359,7 +359,7 @@ fn add_dependent_keys(
 /// Adds the columns in `used` as keys if the whole primary key of their table is grouped by: they depend on it.
 /// Returns the OIDs of these tables.
 fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) -> Vec<u32> {
-    // A widened integer of USING determines the column of its side. Views of earlier programs rely on that.
+    // USING may cast a column to a wider integer. The cast loses nothing, so grouping by it also groups by the column.
     for column in scope.columns.iter().filter(|column| column.cast_from.is_some()) {
         let key = Expr::Column(column.index);
         let is_integer = matches!(column.ty, DataType::Int4 | DataType::Int8);

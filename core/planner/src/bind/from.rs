@@ -270,13 +270,7 @@ impl Binder<'_> {
                 Typed::new(value, column.ty.clone(), name.position)
                     .collated(column.collation.clone())
             };
-            // Earlier programs have recorded the operator under the base types.
-            let ruled = [&l, &r].map(|column| typed(column).ruled(column.rules));
-            let [one, other] = if self.implies_operator("=", ruled.each_ref(), name.position) {
-                ruled
-            } else {
-                [&l, &r].map(typed)
-            };
+            let [one, other] = [&l, &r].map(|column| typed(column).ruled(column.rules));
             let test = self.compare("=", CompareOp::Eq, one, other, name.position)?;
             merged.conditions.push(test.expr);
             // The merged column has the common type. It reads one side where possible, and is computed otherwise.

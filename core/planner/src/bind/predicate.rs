@@ -302,8 +302,9 @@ impl Binder<'_> {
             return self.any_element(op, all, left, right, position);
         };
         let item =
-            Typed::new(Expr::Column(0), right.ty.element().unwrap_or(left.ty.clone()), position);
-        if self.defines_for_item(op, [&left, &item], self.element_rules(right.rules))? {
+            Typed::new(Expr::Column(0), right.ty.element().unwrap_or(left.ty.clone()), position)
+                .ruled(self.element_rules(right.rules));
+        if self.implied_operator(op, [&left, &item], position)?.is_some() {
             return self.any_element(op, all, left, right, position);
         }
 
@@ -346,21 +347,6 @@ impl Binder<'_> {
         let left = Box::new(left.expr);
         let array = Box::new(array.expr);
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
-    }
-
-    /// Whether a user's operator compares a value with the items of ANY or ALL. `rules` is the domain of the items.
-    fn defines_for_item(
-        &mut self,
-        op: &str,
-        [left, item]: [&Typed; 2],
-        rules: TypeRules,
-    ) -> Result<bool, SqlError> {
-        // Earlier programs have recorded the operator under the base type.
-        Ok(self.has_operators()
-            && (self
-                .implied_operator(op, [left, &item.clone().ruled(rules)], item.position)?
-                .is_some()
-                || self.implied_operator(op, [left, item], item.position)?.is_some()))
     }
 
     /// Binds `left op ANY (array)` for an operator that is no built-in comparison.
@@ -448,7 +434,8 @@ impl Binder<'_> {
             .collated(outside(&field.collation));
 
         // For a user-defined operator, `a op ANY (SELECT …)` becomes `a op ANY (ARRAY(SELECT …))`.
-        if self.defines_for_item(op, [&left, &column], field.rules)? {
+        let item = column.clone().ruled(field.rules);
+        if self.implied_operator(op, [&left, &item], position)?.is_some() {
             if column.ty.element().is_some() {
                 return Err(SqlError::unsupported(format!(
                     "a user-defined operator {op} for a subquery of arrays"

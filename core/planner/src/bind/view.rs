@@ -245,8 +245,8 @@ impl Binder<'_> {
         if view.settings.is_on("security_barrier") {
             bound.plan = bound.plan.behind_barrier();
         }
-        // Earlier programs derived other string types and lengths from `char(n)`, and other types for `max` of `cidr` or `regclass`.
-        // Their views keep the stored types.
+        // A view that reads `f()` with the row type of a table does not prevent ALTER COLUMN TYPE there. It keeps its stored
+        // types if the new ones are of the same family.
         let family = |ty: &DataType| match ty.oid() {
             _ if ty.is_string() => oid::TEXT,
             _ if ty.names_objects() => oid::OID,

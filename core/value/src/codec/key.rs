@@ -139,8 +139,8 @@ fn encode_json(out: &mut Vec<u8>, text: &str) {
 }
 
 impl Datum {
-    /// Returns a `jsonb` value as text, so that its key keeps trailing zeros. Other values do not change. Earlier programs
-    /// have stored such keys for elements, for fields and in indexes without a constraint.
+    /// Returns a `jsonb` value as text, so that its key keeps trailing zeros. Other values do not change. Elements, fields
+    /// and the entries of indexes without a constraint have such keys.
     #[inline]
     pub fn as_written(&self) -> Cow<'_, Self> {
         match self {

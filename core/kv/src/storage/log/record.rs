@@ -54,7 +54,7 @@ pub enum LogRecord {
     },
     /// The group has recovered all data that it may have acknowledged (see `raft::survey`).
     Trusted {
-        /// The end of its log at that time, or `None` if the log was empty.
+        /// The end of its log at that time. `None` if the log was empty.
         last: Option<LogPosition>,
     },
     /// The entries up to this one are committed. It is written some time after the commit, and no checkpoint repeats it.

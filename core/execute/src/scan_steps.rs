@@ -29,8 +29,11 @@ pub(crate) enum Step {
     Entries(IndexId, VecDeque<RoutedKey>),
     /// Index entries in a span.
     EntrySpan(IndexId, Span, Route),
+    /// A range for each value of the first key column.
     Skip(Box<SkippedRange>),
+    /// Rows whose keys a search of one or more indexes finds.
     Search(Box<RowSearch>),
+    /// Rows in the order of their distance from a vector.
     Nearest(Box<NearestRows>),
 }
 
@@ -62,10 +65,12 @@ pub(crate) struct NearestRows {
 }
 
 impl Step {
+    /// Returns the step that reads the whole table.
     pub(crate) fn all_rows(table: &TableAccess) -> Self {
         Self::Span(table.span(IndexId(0)), Route::All)
     }
 
+    /// Returns the step that reads a span of an index, or `None` if the span is empty.
     fn span(index: &IndexDescriptor, span: Span, route: Route) -> Option<Self> {
         (!span.is_empty()).then(|| {
             if index.primary {
@@ -86,10 +91,15 @@ struct RangeValues {
 }
 
 impl RangeValues {
+    /// Returns the step that reads the keys with the prefix and within the bounds, or `None` if there can be none.
     fn step(&self, table: &TableAccess, index: &IndexDescriptor) -> Option<Step> {
-        let next = index.entry_columns(&table.descriptor).nth(self.prefix.len());
-        let span =
-            range(next, table.index_prefix(index, &self.prefix), &self.bounds, self.not_null);
+        let bounded_column = index.entry_columns(&table.descriptor).nth(self.prefix.len());
+        let span = range(
+            bounded_column,
+            table.index_prefix(index, &self.prefix),
+            &self.bounds,
+            self.not_null,
+        );
         Step::span(
             index,
             span,
@@ -106,14 +116,15 @@ impl RangeValues {
 #[derive(Clone, Debug)]
 pub(crate) struct SkippedRange {
     pub(crate) index: usize,
-    /// The keys with the values that are not read yet, and how many to request to find the first.
+    /// The keys whose first column has a value that is not read yet.
     pub(crate) rest: Span,
+    /// How many keys of `rest` to request in order to find the next value.
     pub(crate) rows_max: usize,
     values: RangeValues,
 }
 
 impl SkippedRange {
-    /// Returns the range for the first column of a key, and moves behind all keys with that value.
+    /// Returns the step for the value that `key` has in its first column, and removes all keys with that value from `rest`.
     pub(crate) fn take_value(
         &mut self,
         table: &TableAccess,
@@ -152,13 +163,15 @@ impl<'a> KeySteps<'a> {
         }
     }
 
-    /// Adds a list, unless it is known or contains NULL.
+    /// Adds the step for one list of values, unless the list was added before or contains NULL.
     pub(crate) fn push(&mut self, values: &[Datum]) {
         let table = self.table;
         let index = self.index;
         if values.iter().any(Datum::is_null) {
             return;
         }
+
+        // Several rows can have these values, so they need a span.
         if !index.unique || values.len() < index.columns.len() {
             let prefix = Key::from(table.index_prefix(index, values));
             if self.seen.insert(prefix.clone()) {
@@ -170,6 +183,8 @@ impl<'a> KeySteps<'a> {
             }
             return;
         }
+
+        // At most one row has them. Such keys share a step, so that they are requested together.
         let key = table.complete_key(index, values);
         match self.steps.back_mut() {
             _ if !self.seen.insert(key.0.clone()) => {}
@@ -180,7 +195,7 @@ impl<'a> KeySteps<'a> {
     }
 }
 
-/// Evaluates the values of an access. It reads nothing.
+/// Evaluates the expressions of an access, and returns the steps that read its rows. It reads no row itself.
 pub(crate) async fn steps_of(
     access: &Access,
     table: &TableAccess,
@@ -206,15 +221,14 @@ pub(crate) async fn steps_of(
         &Access::Nearest { index, ref value, ref distance } => {
             let value = run.value(value).await?;
             let distance = (**distance).clone();
-            let (count, found, is_exact, last) = Default::default();
             Ok([Step::Nearest(Box::new(NearestRows {
                 index,
                 value,
                 distance,
-                count,
-                found,
-                is_exact,
-                last,
+                count: 0,
+                found: BTreeSet::new(),
+                is_exact: false,
+                last: None,
             }))]
             .into())
         }
@@ -259,6 +273,7 @@ async fn address_step(
     Ok(Step::Rows(all.into_iter().collect()))
 }
 
+/// Evaluates the prefix and the bounds of a range of an index, and returns the step that reads it. Returns `None` if no row can match.
 async fn range_step(
     range: &KeyRange,
     table: &TableAccess,
@@ -266,7 +281,10 @@ async fn range_step(
 ) -> Result<Option<Step>, SqlError> {
     let prefix = run.values(&range.prefix, &[]).await?;
     let bounds = [bound(range.low.as_ref(), run).await?, bound(range.high.as_ref(), run).await?];
-    if (0..).zip(&prefix).any(|(at, value)| value.is_null() && range.nulls >> at & 1 == 0)
+
+    // A comparison with NULL is never true. Only a column that is tested with IS NULL can match one.
+    let is_null_test = |at: u32| range.nulls >> at & 1 == 1;
+    if (0..).zip(&prefix).any(|(at, value)| value.is_null() && !is_null_test(at))
         || bounds.iter().flatten().any(|(values, _)| values[0].is_null())
     {
         return Ok(None);
@@ -276,6 +294,8 @@ async fn range_step(
     if !range.skips {
         return Ok(values.step(table, index));
     }
+
+    // A skip scan reads the range once for each value of the first key column. `take_value` puts that value in place of this NULL.
     values.prefix.insert(0, Datum::Null);
     Ok(Some(Step::Skip(Box::new(SkippedRange {
         index: range.index,

@@ -43,7 +43,7 @@ pub(crate) async fn rows(source: &Source<'_>, aspect: Aspect) -> Result<Vec<Row>
             .find(|stored| stored.oid == subscription.oid)
             .cloned()
             .unwrap_or_default()
-            .adapted(subscription);
+            .for_definition(subscription);
         let named = || {
             RowBuilder::nulls(source.view)
                 .oid("subid", subscription.oid)

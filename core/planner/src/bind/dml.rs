@@ -49,10 +49,12 @@ impl Binder<'_> {
 
         // Bind SET and WHERE.
         let mut assignments = self.assignments(&table, &update.assignments)?;
-        let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
-        let source = self.change(&table, joined, update.filter.as_ref(), &mut exprs)?;
-        // A row that may have got another key has no known address.
+        let mut new_values: Vec<&mut Expr> =
+            assignments.iter_mut().map(|(_, value)| value).collect();
+        let source =
+            self.rows_to_change(&table, joined, update.filter.as_ref(), &mut new_values)?;
 
+        // `ctid` is derived from the key. If the statement may change that, RETURNING cannot take it from the scan.
         if table.has_parts()
             || table.primary().into_iter().flat_map(|key| key.ordinals(&table)).any(|at| {
                 !table.triggers.is_empty()
@@ -85,38 +87,45 @@ impl Binder<'_> {
         self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;
         let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
         let joined = self.current_of(delete.current_of.as_ref(), &table, joined)?;
-        let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
+        let source = self.rows_to_change(&table, joined, delete.filter.as_ref(), &mut [])?;
         let (returning, fields) =
             self.returning_items(&table, &delete.returning, source.width())?;
         Ok((BoundRoot::Delete { source, returning }, fields))
     }
 
-    /// Binds the condition of a statement, and the subqueries in it and in `exprs`.
-    fn change(
+    /// Binds WHERE of an UPDATE or DELETE, and returns the source of the rows that the statement changes.
+    ///
+    /// `joined` is the result of [`Self::modify_scope`]. `new_values` are the values of SET. Their subqueries become part of the source.
+    fn rows_to_change(
         &mut self,
         table: &Rc<TableDescriptor>,
         joined: Option<(LogicalPlan, usize)>,
         filter: Option<&ast::Expr>,
-        exprs: &mut [&mut Expr],
+        new_values: &mut [&mut Expr],
     ) -> Result<BoundChange, SqlError> {
         let table = Rc::clone(table);
+
+        // A plan that is already built gets the condition and the subqueries as further operators.
         if let Some((plan, first)) = joined {
             let plan = self.filter(plan, filter)?;
-            let plan = self.apply_subqueries(plan, exprs);
+            let plan = self.apply_subqueries(plan, new_values);
             return Ok(BoundChange::Join(BoundJoin { table, plan, first }));
         }
+
+        // Otherwise one scan of the table suffices. Its condition consists of the policies, the restriction of a view or of ONLY, and WHERE.
         let mut filter = both(
             both(self.target.guard.take(), self.target.filter.take()),
             self.where_clause(filter)?,
         );
-        let values = exprs.iter_mut().map(|expr| &mut **expr).collect();
+        let values = new_values.iter_mut().map(|expr| &mut **expr).collect();
         // The scan applies a condition without subqueries, so all its rows need the values.
-        let late = filter.as_mut().filter(|filter| has_subquery(filter));
-        let subqueries = self.subqueries_over(table.columns.len(), late, values);
+        let filter_with_subquery = filter.as_mut().filter(|filter| has_subquery(filter));
+        let subqueries = self.subqueries_over(table.columns.len(), filter_with_subquery, values);
         let alias = self.level().scope.alias_of(&table.name);
         Ok(BoundChange::Scan(BoundModify { table, alias, subqueries, filter }))
     }
 
+    /// Binds the condition of WHERE, if there is one.
     pub(super) fn where_clause(
         &mut self,
         filter: Option<&ast::Expr>,
@@ -129,7 +138,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns the table that a statement changes.
+    /// Returns the table that a statement changes, and sets `self.target`. `event` is the statement as a bit of [`TriggerKind`].
+    /// `reads` is whether the statement may read the rows. Fails with 42809 or 42501 for a relation that cannot be changed.
     pub(super) fn target_table(
         &mut self,
         name: &ObjectName,
@@ -199,7 +209,8 @@ impl Binder<'_> {
         let target = filtered(target, both(self.target.guard.take(), self.target.filter.take()));
         let [other] = others else {
             scope.set_origin(ColumnOrigin::Scan(Some(table.columns.len())));
-            // The conditions usually connect each of several tables with the changed one, so it comes first. They cannot read it.
+            // With several other tables the target comes first, because the conditions usually join each of them with it.
+            // Their expressions must not refer to it, so its columns are hidden while they are bound.
             self.level().scope.columns = scope
                 .columns
                 .iter()
@@ -213,12 +224,14 @@ impl Binder<'_> {
             self.level().scope.columns.splice(..scope.columns.len(), scope.columns);
             return Ok(Some((plan, 0)));
         };
-        // An index of the changed table finds the rows that match the other one.
+
+        // With one other table the target is the right side, so that its index can find the matching rows.
         let left = self.bind_from_items(std::slice::from_ref(other), &|_| None)?;
         let mut added = std::mem::take(&mut self.level().scope);
         check_duplicates(&scope, &added, other)?;
         let first = left.width();
-        (scope, self.target.first) = (self.target_scope(table, alias, first), first);
+        scope = self.target_scope(table, alias, first);
+        self.target.first = first;
         scope.set_origin(ColumnOrigin::Scan(Some(first + table.columns.len())));
         scope.columns.append(&mut added.columns);
         self.level().scope = Scope { columns: scope.columns, locked: Vec::new() };

@@ -80,27 +80,28 @@ impl Descriptor for SubscriptionProgress {
     }
 }
 
+/// Returns the error 40001, which ends a worker that is no longer the current one.
 pub(super) fn replaced() -> SqlError {
     SqlError::serialization("the subscription has another definition or another worker")
 }
 
 impl SubscriptionProgress {
-    /// Returns the progress with the tables of a newer definition.
-    pub fn adapted(mut self, subscription: &Subscription) -> Self {
-        self.uncopied.extend(
-            subscription
-                .tables
-                .iter()
-                .filter(|table| self.revision < *table.1)
-                .map(|table| *table.0),
-        );
+    /// Returns the progress for the present definition of its subscription, which ALTER SUBSCRIPTION may have changed.
+    pub fn for_definition(mut self, subscription: &Subscription) -> Self {
+        // Each table has the revision that has requested its copy. Requests since the last worker's revision are new.
+        let requested =
+            subscription.tables.iter().filter(|(_, revision)| self.revision < **revision);
+        self.uncopied.extend(requested.map(|(oid, _)| *oid));
+        // A table no longer waits if it was removed, or added again without a copy, which revision 0 stands for.
         self.uncopied
             .retain(|oid| subscription.tables.get(oid).is_some_and(|revision| 0 < *revision));
+        // A new definition may have removed the cause of the crashes.
         let attempts = if self.revision == subscription.revision { self.attempts } else { 0 };
         Self { oid: subscription.oid, revision: subscription.revision, attempts, ..self }
     }
 
-    /// Locks the definition and the stored progress, and replaces that. Fails with 40001 if the definition has another revision.
+    /// Replaces the stored progress by the result of `edit`, and returns that. Locks the definition and the progress.
+    /// Fails with 40001 if the definition has another revision than `self`, or if `edit` returns `None`.
     pub(super) async fn edit(
         &self,
         txn: &Transaction,
@@ -232,12 +233,12 @@ impl Worker {
             .map(drop)
     }
 
-    /// Lets the attempt of this worker remain counted after its end.
+    /// Keeps the attempt of this worker counted: [`Self::refund_attempt`] then does nothing.
     pub(super) fn keep_attempt(&self) {
         self.is_counted.set(false);
     }
 
-    /// Subtracts the attempt of a worker that has ended in order. A later worker may have begun.
+    /// Subtracts the attempt of a worker that has ended without a crash. It does so even if a later worker has started.
     pub(super) async fn refund_attempt(&self) {
         if !self.is_counted.take() {
             return;

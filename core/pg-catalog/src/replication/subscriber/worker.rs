@@ -102,9 +102,9 @@ impl Worker {
         let turn = self.services.random();
 
         // Take over the stored progress with a new turn, so that an earlier worker can no longer change it.
-        let first = self.progress.take().adapted(subscription);
+        let first = self.progress.take().for_definition(subscription);
         let take = |old: SubscriptionProgress| {
-            Some(SubscriptionProgress { turn, ..old.adapted(subscription) })
+            Some(SubscriptionProgress { turn, ..old.for_definition(subscription) })
         };
         self.progress.replace(
             slots::commit(services, async |txn| first.edit(txn, &self.database, take).await)

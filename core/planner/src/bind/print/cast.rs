@@ -16,7 +16,7 @@ use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
 
 /// Whether a type has a length, a scale or a precision.
-fn is_limited(to: &Typed) -> bool {
+fn has_modifier(to: &Typed) -> bool {
     to.rules.domain.is_none() && (to.ty.typmod() != -1 || to.rules.precision.is_some())
 }
 
@@ -26,7 +26,7 @@ fn calls_function(from: &DataType, to: &Typed) -> bool {
     let is_oid = |ty: &DataType| matches!(ty, Oid | Int4) || ty.names_objects();
     match (from, &to.ty) {
         (_, target_type) if to.rules.domain.is_some() || target_type.element().is_some() => false,
-        _ if is_limited(to) => true,
+        _ if has_modifier(to) => true,
         (_, target_type)
             if from.oid() == target_type.oid() || is_oid(from) && is_oid(target_type) =>
         {
@@ -96,7 +96,8 @@ impl QueryPrinter<'_, '_> {
         }
     }
 
-    /// Does the same for a value that is stored or counted. The short form keeps the parentheses of a hidden cast's operand.
+    /// As [`Self::typed`], for a value that is assigned to a column or used as a count. If it needs an implicit cast, that is
+    /// not printed, but the term keeps the parentheses that it would have as the operand.
     pub(super) fn stored_as(&mut self, term: PrintedTerm, to: &Typed) -> TermResult {
         let term = self.typed(term, to)?;
         let is_same =
@@ -108,10 +109,11 @@ impl QueryPrinter<'_, '_> {
         })
     }
 
+    /// Parses an untyped literal as the type of `to`, and prints it as a constant of that type without its modifier.
     fn literal(&mut self, value: Typed, to: &Typed) -> TermResult {
         let plain = to.ty.without_modifier();
         let mut read = self.binder.with_interval_fields(value.clone(), &to.ty, to.rules)?;
-        // A stored value has the modifier in its key.
+        // Try the type without its modifier first. A stored definition has recorded the value under the type with it.
         for ty in [&plain, &to.ty] {
             if read.ty == DataType::Unknown || !matches!(read.expr, Expr::Const(..)) {
                 read = self.binder.converted(value.clone(), ty, CastContext::Explicit)?;
@@ -139,6 +141,7 @@ impl QueryPrinter<'_, '_> {
         base
     }
 
+    /// Prints `ROW(…)` with each field cast to its type in `row`. A field that the type has got later is NULL.
     fn typed_row(&mut self, fields: Vec<PrintedTerm>, row: &RowType, to: &Typed) -> TermResult {
         let places = self.binder.former_places(row, fields.len());
         let mut all = Vec::new();
@@ -147,7 +150,7 @@ impl QueryPrinter<'_, '_> {
                 places.as_ref().map_or(Some(at), |places| places.get(at).copied().flatten());
             let to = of_type(ty).ruled(row.rules_at(at));
             all.push(match place.and_then(|place| fields.get(place)) {
-                Some(field) if is_limited(&to) => self.cast(field.clone(), &to)?,
+                Some(field) if has_modifier(&to) => self.cast(field.clone(), &to)?,
                 Some(field) => self.coerced(field.clone(), &to)?,
                 None => self.null(&to)?,
             });
@@ -173,8 +176,10 @@ impl QueryPrinter<'_, '_> {
         self.cast(term, &to)
     }
 
-    /// Prints an explicit cast, unless it changes nothing.
+    /// Prints `term::type` as PostgreSQL shows it in a definition. Omits the cast if the term already has the type of `to`.
+    /// Only the type and the rules of `to` count, not its expression.
     pub(super) fn cast(&mut self, term: PrintedTerm, to: &Typed) -> TermResult {
+        // COLLATE moves behind the cast. It is dropped if the new type has no collation.
         if let TermShape::Collated(inner, name) = term.kind {
             let cast = self.cast(*inner, to)?;
             return Ok(if is_textual(to.ty.innermost()) {
@@ -183,28 +188,34 @@ impl QueryPrinter<'_, '_> {
                 cast
             });
         }
+
+        // A literal or `ROW(…)` takes the type directly. A row that has got a named type shows it.
         let is_constructor = matches!(term.kind, TermShape::Row(_));
         let mut term = self.typed(term, to)?;
-        let name = self.type_name(to);
+        let type_name = self.type_name(to);
         if is_constructor && matches!(term.kind, TermShape::Closed) && to.rules.domain.is_none() {
-            term.text.extend(["::", &name]);
+            term.text.extend(["::", &type_name]);
         }
-        if self.type_name(&term.value) == name || to.ty == DataType::Record {
+        if self.type_name(&term.value) == type_name || to.ty == DataType::Record {
             return Ok(term);
         }
+
+        // A constant that only gets a modifier has one cast: `'a'::character varying(3)`.
         let operand = match &term.kind {
             TermShape::Constant(bare) if term.value.declared_oid() == to.declared_oid() => {
                 bare.clone()
             }
             _ => self.grouped(self.operand(&term, Around::Other)),
         };
-        let kind = match calls_function(&term.value.ty, to) {
+
+        // The shape decides whether an enclosing expression needs parentheses. The value only carries the type.
+        let shape = match calls_function(&term.value.ty, to) {
             true => TermShape::Call,
             false if term.is_simple(Around::Other) => TermShape::Closed,
             false => TermShape::Open,
         };
         let value = Typed { expr: Expr::Column(0), position: term.value.position, ..to.clone() };
-        Ok(PrintedTerm::new(format!("{operand}::{name}"), kind, value))
+        Ok(PrintedTerm::new(format!("{operand}::{type_name}"), shape, value))
     }
 
     /// Prints `operand::type`. The cast of `ARRAY[…]` applies to its elements.

@@ -18,30 +18,35 @@ use crate::types::numeric::Numeric;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
+/// One second in microseconds.
 const SECOND: i64 = 1_000_000;
-/// Bound of a time zone's offset, in seconds.
+/// The offset of a time zone is less than this many seconds.
 const OFFSET_END: i64 = 16 * 3_600;
 
-/// Creates a `citext`: the text in lower case, and as it was given.
+/// Creates a `citext`. It stores the text twice: in lower case for comparisons, and unchanged for output.
 pub(crate) fn citext(text: &str) -> Datum {
     Compound::datum(oid::CITEXT, vec![Datum::text(&text.to_lowercase()), Datum::text(text)])
 }
 
-/// Parses a bit string. Its part is a text of zeros and ones.
+/// Parses binary digits, or hexadecimal ones after `x`, as a `bit` or `bit varying`. The value stores a text of zeros and ones.
+///
+/// An explicit cast cuts the bits to the length of the type, and pads a `bit` with zeros. Otherwise a wrong length fails with 22026 or 22001.
 pub(crate) fn parse_bits(ty: CompoundType, text: &str, explicit: bool) -> Result<Datum, SqlError> {
-    let (radix, width, kind) =
+    let (radix, digit_bits, notation) =
         if text.starts_with(['x', 'X']) { (16, 4, "hexadecimal") } else { (2, 1, "binary") };
-    check_size(text.len() * width)?;
+    check_size(text.len() * digit_bits)?;
     let mut bits = String::new();
     for c in text.strip_prefix(['x', 'X', 'b', 'B']).unwrap_or(text).chars() {
         let digit = c.to_digit(radix).ok_or_else(|| {
             SqlError::new(
                 sqlstate::INVALID_TEXT_REPRESENTATION,
-                format!("\"{c}\" is not a valid {kind} digit"),
+                format!("\"{c}\" is not a valid {notation} digit"),
             )
         })?;
-        bits.extend((0..width).rev().map(|at| if digit >> at & 1 == 1 { '1' } else { '0' }));
+        bits.extend((0..digit_bits).rev().map(|at| if digit >> at & 1 == 1 { '1' } else { '0' }));
     }
+
+    // Fit the bits to the length of the type.
     let found = bits.len();
     let length = ty.length.map_or(bits.len(), |length| length as usize);
     if !explicit && ty.oid == oid::BIT && found != length {
@@ -59,6 +64,7 @@ pub(crate) fn parse_bits(ty: CompoundType, text: &str, explicit: bool) -> Result
     Ok(Compound::datum(ty.oid, vec![Datum::text(&bits)]))
 }
 
+/// Appends the binary format of a bit string: the number of bits, and then eight bits in each byte.
 pub(super) fn send_bits(bits: &str, out: &mut Vec<u8>) {
     out.extend((bits.len() as u32).to_be_bytes());
     out.extend(bits.as_bytes().chunks(8).map(|bits| {
@@ -66,6 +72,7 @@ pub(super) fn send_bits(bits: &str, out: &mut Vec<u8>) {
     }));
 }
 
+/// Reads the format of [`send_bits`]. Returns `None` if it is invalid.
 pub(super) fn receive_bits(bytes: &[u8]) -> Option<String> {
     let (length, bytes) = bytes.split_first_chunk()?;
     let length = u32::from_be_bytes(*length) as usize;
@@ -74,12 +81,13 @@ pub(super) fn receive_bits(bytes: &[u8]) -> Option<String> {
     (length.div_ceil(8) == bytes.len()).then(|| (0..length).map(bit).collect())
 }
 
-/// Creates a value of type `money`. Its part is the number of cents.
+/// Creates a value of type `money`. It stores the number of cents.
 fn money(amount: &Numeric) -> Result<Datum, SqlError> {
     let cents = amount.mul(&Numeric::from(100i64))?.to_integer("bigint")?;
     Ok(Compound::datum(oid::MONEY, vec![Datum::Int8(cents)]))
 }
 
+/// Parses an amount such as `$1,234.50`. An amount in parentheses is negative.
 pub(super) fn parse_money(text: &str) -> Result<Datum, SqlError> {
     let plain = text.replace(['$', ',', ' ', ')'], "").replace('(', "-");
     let amount = Numeric::parse(&plain).ok().filter(|_| !plain.contains(char::is_alphabetic));
@@ -89,6 +97,7 @@ pub(super) fn parse_money(text: &str) -> Result<Datum, SqlError> {
     })
 }
 
+/// Appends an amount such as `-$1,234.50`.
 pub(super) fn write_money(cents: i64, out: &mut String) {
     out.push_str(if cents < 0 { "-$" } else { "$" });
     let whole = (cents.unsigned_abs() / 100).to_string();
@@ -101,7 +110,8 @@ pub(super) fn write_money(cents: i64, out: &mut String) {
     out.push_str(&format!(".{:02}", cents.unsigned_abs() % 100));
 }
 
-/// Creates a `timetz`: the time in UTC, and the seconds west of it.
+/// Creates a `timetz` from a local time in microseconds, and the offset of its zone in seconds west of UTC.
+/// It stores the time in UTC and the offset.
 pub(crate) fn timetz(local: i64, west: i32) -> Datum {
     Compound::datum(
         oid::TIMETZ,
@@ -109,6 +119,7 @@ pub(crate) fn timetz(local: i64, west: i32) -> Datum {
     )
 }
 
+/// Returns the time of a `timetz` in its own zone, in microseconds since midnight.
 pub(crate) fn local_time(value: &Compound) -> i64 {
     value.number(0).saturating_sub(value.number(1) * SECOND)
 }
@@ -125,6 +136,7 @@ pub(super) fn write_timetz(value: &Compound, out: &mut String) {
     out.push_str(text.trim_end_matches(":00"));
 }
 
+/// Reads the binary format of a `timetz`. Returns `None` if it is invalid or out of range.
 pub(super) fn receive_timetz(bytes: &[u8]) -> Option<Datum> {
     let (local, west) = bytes.split_first_chunk()?;
     let local = i64::from_be_bytes(*local);

@@ -10,9 +10,10 @@ use shardforge_core::node::admin::RestoreSuperuser;
 use shardforge_core::sql::protocol::ScramVerifier;
 
 use crate::data::perform;
-use crate::exit::Exit;
+use crate::exit::{Exit, fail};
 use crate::local::RunningNode;
 use crate::reach::Target;
+use crate::start::Failure;
 use shardforge_io_real::config::security_directory;
 use shardforge_io_real::disk::{DataDirectory, write_durably};
 use shardforge_io_real::front::scram;
@@ -26,10 +27,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) fn restore(target: &Target) -> Exit {
     perform(async {
         match target.directory()? {
-            Some(data) => by_directory(&data).await?,
-            None => by_certificate(target).await?,
+            Some(data) => by_directory(&data).await,
+            None => by_certificate(target).await.map(|()| Exit::Ok),
         }
-        Ok(Exit::Ok)
     })
 }
 
@@ -49,14 +49,16 @@ async fn by_certificate(target: &Target) -> Fallible<()> {
     Ok(())
 }
 
-async fn by_directory(data: &Path) -> Fallible<()> {
+async fn by_directory(data: &Path) -> Fallible<Exit> {
     // The node could not read the files of another user.
     if DataDirectory::owner(data).is_none()
         || fs::metadata(security_directory(data))?.uid() != rustix::process::geteuid().as_raw()
     {
         return Err(format!("{} is no data directory of this user: check --data, and run the command as the user of the node", data.display()).into());
     }
-    DataDirectory::check_format(data)?;
+    if let Err(Failure(exit, sentence)) = DataDirectory::check_format(data).map_err(Failure::from) {
+        return Ok(fail(exit, sentence));
+    }
     let password = NewPassword::prepare(&security_directory(data))?;
     let request = request_file(data);
     write_durably(&request, to_text(&stored(password.verifier())).as_bytes())?;
@@ -66,14 +68,14 @@ async fn by_directory(data: &Path) -> Fallible<()> {
         if RunningNode::find(data).is_err() {
             println!("shardforge requested role=postgres password_file={}", file.display());
             eprintln!("shardforge: the node restores the role after its next start");
-            return Ok(());
+            return Ok(Exit::Ok);
         } else if deadline < Instant::now() {
             return Err("the node has not restored the role yet, and goes on trying: it needs a majority; see its log".into());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     println!("shardforge restored role=postgres password_file={}", file.display());
-    Ok(())
+    Ok(Exit::Ok)
 }
 
 fn stored(ScramVerifier { salt, iterations, stored_key, server_key }: ScramVerifier) -> Verifier {

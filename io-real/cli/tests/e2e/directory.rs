@@ -54,7 +54,9 @@ fn another_format_is_refused_and_not_changed() {
         fs::write(&version, format!("{format}\n")).unwrap();
         let sentence = refusal(server, "127.0.0.1:0", 73);
         assert!(sentence.contains("pg_dump"), "{sentence}");
-        assert!(server.run("restore-superuser --data n1").stderr.contains("pg_dump"));
+        let restored = server.run("restore-superuser --data n1");
+        restored.exits(73);
+        assert!(restored.stderr.contains("pg_dump"));
         assert_eq!(fs::read(server.data.join("LOCK")).unwrap(), lock);
     }
 }

@@ -2,7 +2,7 @@
 # Runs a script of this folder against real nodes. SHARDFORGE_BIN names the program, and CHROMIUM the browser if it is not on PATH.
 #
 #   clients/console/run.sh suite      the tests
-#   clients/console/run.sh speed      the figures of docs/operations/console.md; needs pgbench
+#   clients/console/run.sh speed      prints the time of each page and its cost for a loaded node; needs pgbench
 #
 # Packages are installed below CLIENTS_CACHE.
 set -euo pipefail

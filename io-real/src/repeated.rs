@@ -12,8 +12,13 @@ use shardforge_core::base::sync::ShortLock;
 const WARNINGS_MAX: usize = 20;
 const REASON_BYTES_MAX: usize = 300;
 
-/// A message, a host and a reason.
-type Warning = (&'static str, String, String);
+/// A warning about the other end of a connection.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+struct Warning {
+    message: &'static str,
+    client: String,
+    reason: String,
+}
 
 static WARNINGS: LazyLock<Merger<Warning>> = LazyLock::new(Merger::default);
 
@@ -67,16 +72,16 @@ pub(crate) fn without_port(place: &str) -> String {
 pub(crate) fn warn(message: &'static str, address: &str, reason: impl Display) {
     let mut reason = reason.to_string();
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-    let mut warning = (message, without_port(address), reason);
+    let mut warning = Warning { message, client: without_port(address), reason };
     if !WARNINGS.has_space(&warning, WARNINGS_MAX) {
-        warning = (message, String::new(), "various".to_owned());
+        warning = Warning { message, client: String::new(), reason: "various".to_owned() };
     }
     if WARNINGS.note(&warning, 1, write_warning) {
-        write_warning((message, address.to_owned(), warning.2), 1);
+        write_warning(Warning { client: address.to_owned(), ..warning }, 1);
     }
 }
 
 fn write_warning(warning: Warning, count: u64) {
-    let (message, client, reason) = warning;
+    let Warning { message, client, reason } = warning;
     tracing::warn!(client, reason, count, "{message}");
 }

@@ -5,15 +5,12 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 use shardforge_core::node::Node;
 use shardforge_core::node::effect::HaltReason;
-use shardforge_core::node::input::Input;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 
 use crate::disk::LogSync;
 use crate::peer::Identity;
-use crate::ports::Completions;
 use crate::rocks::RocksStores;
-use crate::shell::{self, Parts, Ports, Setting};
+use crate::shell::{self, CompletionQueue, Parts, Ports, Setting};
 use crate::tcp::Tcp;
 
 /// Runs a node until it halts. See [`shell::run`].
@@ -24,7 +21,7 @@ pub fn run(
     identity: Arc<Identity>,
     ports: Ports<TcpListener>,
     parts: Parts<Node, RocksStores, LogSync>,
-    queue: (Completions, mpsc::UnboundedReceiver<Input>),
+    queue: CompletionQueue,
     setting: Setting,
     on_serving: Box<dyn Fn()>,
 ) -> LocalBoxFuture<'static, HaltReason> {

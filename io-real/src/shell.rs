@@ -42,6 +42,14 @@ pub struct Parts<N, S, L> {
     pub metrics: Metrics,
 }
 
+/// Both ends of the queue through which the log, the stores and the links report to a node.
+pub struct CompletionQueue {
+    /// The sending end.
+    pub completions: Completions,
+    /// The receiving end.
+    pub completed: mpsc::UnboundedReceiver<Input>,
+}
+
 /// A node's listeners, already bound.
 pub struct Ports<L> {
     /// For PostgreSQL clients.
@@ -89,7 +97,7 @@ pub async fn run<Net: Network, N, S, L>(
     identity: Arc<Identity>,
     ports: Ports<Net::Listener>,
     parts: Parts<N, S, L>,
-    queue: (Completions, mpsc::UnboundedReceiver<Input>),
+    queue: CompletionQueue,
     mut setting: Setting,
     on_serving: impl Fn() + 'static,
 ) -> HaltReason
@@ -98,7 +106,7 @@ where
     S: Stores + 'static,
     L: LogDisk + 'static,
 {
-    let (completions, completed) = queue;
+    let CompletionQueue { completions, completed } = queue;
     let metrics = parts.metrics.clone();
     let tls = network.tls();
     let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone())

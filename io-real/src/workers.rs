@@ -33,8 +33,14 @@ pub(crate) fn explain_io(error: &io::Error) -> StorageError {
     }
 }
 
-/// The jobs that wait. `None` ends a thread.
-type JobQueue = (Mutex<VecDeque<Option<Box<dyn FnOnce() + Send>>>>, Condvar);
+type QueuedJob = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+struct JobQueue {
+    /// The jobs that wait. `None` ends a thread.
+    jobs: Mutex<VecDeque<Option<QueuedJob>>>,
+    arrived: Condvar,
+}
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -103,7 +109,7 @@ pub(crate) struct WorkerPool {
 }
 
 fn serve(queue: &JobQueue) {
-    let (jobs, arrived) = queue;
+    let JobQueue { jobs, arrived } = queue;
     // On Linux this affects only the calling thread. A failure costs only latency.
     let _ = rustix::process::nice(NICENESS);
     loop {
@@ -136,8 +142,8 @@ impl JobStarter {
                     .unwrap_or_else(|_| Err(StorageError::Io("a worker panicked".into()))),
             ))
         };
-        locked(&self.queue.0).push_back(Some(Box::new(job)));
-        self.queue.1.notify_one();
+        locked(&self.queue.jobs).push_back(Some(Box::new(job)));
+        self.queue.arrived.notify_one();
     }
 }
 
@@ -207,8 +213,8 @@ impl WorkerPool {
     /// Drops the waiting jobs, and waits for the running ones.
     pub(crate) fn close(&mut self) {
         self.upstreams = Upstreams::default();
-        *locked(&self.queue.0) = self.threads.iter().map(|_| None).collect();
-        self.queue.1.notify_all();
+        *locked(&self.queue.jobs) = self.threads.iter().map(|_| None).collect();
+        self.queue.arrived.notify_all();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }

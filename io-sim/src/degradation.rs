@@ -11,7 +11,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::node::config::Tuning;
 use shardforge_core::node::effect::LogLevel;
 use shardforge_core::node::input::Input;
-use shardforge_core::recovery::health::DiskSpace;
+use shardforge_core::recovery::health::{DiskSpace, Watermarks};
 use shardforge_core::storage::compute::WorkerRequest;
 use shardforge_core::storage::port::{Family, StorageEffect, StorageError, StorageEvent};
 
@@ -165,7 +165,8 @@ impl Host {
                 Some(Input::StorageCompleted(StorageEvent::Congested(is_congested)))
             }
             Degradation::Reload(low, full) => {
-                let tuning = Tuning { watermarks: (low, full), ..self.config.tuning.clone() };
+                let tuning =
+                    Tuning { watermarks: Watermarks { low, full }, ..self.config.tuning.clone() };
                 Some(Input::Reconfigured(Box::new(Ok(tuning))))
             }
             Degradation::Store(shard, damage) => {

@@ -75,7 +75,7 @@ async fn collect(
     for (id, (expr, ty)) in indexed_expressions(catalog, table) {
         let shared = Arc::clone(&shared);
         statistics.columns.extend(
-            services.compute(move || Ok(shared.0.expression(&shared.1, &expr, (id, &ty)))).await?,
+            services.compute(move || Ok(shared.0.expression(&shared.1, &expr, id, &ty))).await?,
         );
     }
 
@@ -129,11 +129,9 @@ fn indexed_expressions(
                 .iter()
                 .zip(&bound.expressions)
                 .filter(|(_, expr)| is_portable(expr));
-            all.extend(
-                keys.take(EXPRESSIONS_MAX - all.len()).map(|(stored, expr)| {
-                    (expression_id(stored), (expr.clone(), stored.1.clone()))
-                }),
-            );
+            all.extend(keys.take(EXPRESSIONS_MAX - all.len()).map(|((stored, ty), expr)| {
+                (expression_id(stored, ty), (expr.clone(), ty.clone()))
+            }));
         }
     }
     all

@@ -83,9 +83,10 @@ pub(crate) async fn create_table(
     }
 
     // Add the partition key, the storage parameters and the table constraints.
-    if let Some(key) = &create.partition_key {
+    if let Some((strategy, keys)) = &create.partition_key {
         context.open.catalog().await?;
-        draft.table.partitioning = Some(super::partition_bound::key(&draft.table, key, context)?);
+        draft.table.partitioning =
+            Some(super::partition_bound::key(&draft.table, *strategy, keys, context)?);
     }
     super::storage_options::set_parameters(&mut draft.table, &create.options)?;
     for constraint in &create.constraints {

@@ -59,7 +59,7 @@ pub(crate) async fn stored(
     let (written, _) = resolve_with(source, kind, &literals)?;
     let definer = Definer::new(&facts, &literals);
     let again =
-        printed_expression((&written, kind), false, spelling(context, &facts.catalog), definer)
+        printed_expression(&written, kind, false, spelling(context, &facts.catalog), definer)
             .and_then(|printed| define(&printed.text, kind, definer).ok());
     let mut stored = again.map_or(written, |(stored, _)| stored);
     // The cast to the column's type reads further literals, such as the fields of a row.

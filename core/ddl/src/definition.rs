@@ -95,7 +95,7 @@ pub(crate) fn resolve_again(
     let definer = Definer { routines: Some(&routines), ..Definer::new(&facts, context) };
     // The printed form names the type of each constant.
     let typed = || {
-        printed_expression((stored, StoredKind::Key(before)), false, spelling, definer)
+        printed_expression(stored, StoredKind::Key(before), false, spelling, definer)
             .map(|printed| printed.text)
     };
     let written = || {

@@ -221,7 +221,7 @@ impl IndexJob {
                 // Fill one batch as the table's owner. After a lock conflict, repeat it with a quarter of the rows.
                 let owner = context.as_owner(&catalog, table.owner);
                 match fill_batch(&access, at, span.clone(), count, &owner).await {
-                    Ok(batch) => self.filled(batch, count, table.indexes[at].unique),
+                    Ok((rows, rest)) => self.filled(rows, rest, count, table.indexes[at].unique),
                     Err(error)
                         if error.state == sqlstate::LOCK_NOT_AVAILABLE && !error.is_raised =>
                     {
@@ -257,8 +257,7 @@ impl IndexJob {
     }
 
     /// Returns the step after a batch of at most `count` rows.
-    fn filled(&mut self, batch: (usize, Option<Span>), count: usize, is_unique: bool) -> Step {
-        let (rows, rest) = batch;
+    fn filled(&mut self, rows: usize, rest: Option<Span>, count: usize, is_unique: bool) -> Step {
         shardforge_kv::mark!(IndexBatchFilled);
         self.rows += rows as i64;
         let last = if is_unique { Step::Compare } else { Step::Publish };

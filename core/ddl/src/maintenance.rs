@@ -34,12 +34,11 @@ use shardforge_value::types::DataType;
 
 /// Returns the result of a function.
 pub async fn call(
-    maintenance: (Maintenance, &str),
+    function: Maintenance,
+    name: &str,
     argument: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
-    let (function, name) = maintenance;
-
     // An interrupt is authorized for its target session. The other functions need the privilege to call them.
     if let Maintenance::Interrupt { terminates } = function {
         let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
@@ -107,8 +106,7 @@ fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn stored_row(entry: (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
-    let (key, value) = entry;
+fn stored_row(key: Bytes, value: Bytes) -> Result<BulkRow, CodecError> {
     let VersionValue { header, row } = version::decode_owned(value)?;
     let key = Key(key.slice(4..));
     let mut reader = Reader::new(&key.0);
@@ -146,8 +144,8 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
     // Restore the rows of the catalog and of large objects one by one. Collect the others for a bulk load.
     let mut rows = Vec::new();
     let mut count = 0;
-    for row in stored {
-        let row = stored_row(row).map_err(invalid)?;
+    for (key, value) in stored {
+        let row = stored_row(key, value).map_err(invalid)?;
         count += 1;
         // The databases of the backup replace the initial catalog rows of the new cluster.
         if row.index_ref.table == SystemTable::Databases.index_ref().table && !txn.has_writes() {
@@ -236,7 +234,7 @@ pub(crate) async fn compare_indexes(
                     expected.add(&entry.key, &entry.row);
                 }
                 for (key, term) in constraints::terms(&access, context, index, &row).await? {
-                    let entry = access.term_entry((index.term_id(), key), &term, &found.key)?;
+                    let entry = access.term_entry(index.term_id(), key, &term, &found.key)?;
                     expected.add(&entry.key, &entry.row);
                     context.tick(1).await;
                 }

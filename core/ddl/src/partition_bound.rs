@@ -34,11 +34,11 @@ fn invalid(message: impl Into<String>) -> SqlError {
 /// Describes PARTITION BY.
 pub(crate) fn key(
     table: &TableDescriptor,
-    clause: &(PartitionStrategy, Vec<IndexElement>),
+    strategy: PartitionStrategy,
+    keys: &[IndexElement],
     context: &ExecContext,
 ) -> Result<Box<Partitioning>, SqlError> {
-    let (strategy, keys) = clause;
-    if *strategy == PartitionStrategy::List && 1 < keys.len() {
+    if strategy == PartitionStrategy::List && 1 < keys.len() {
         return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
     }
     keys.iter().try_for_each(|key| check_columns(key, table))?;
@@ -61,13 +61,13 @@ _ => error,
         context,
     )
     .map_err(with_hint)?;
-    let mut partitioning = Partitioning::new(*strategy, columns, options);
+    let mut partitioning = Partitioning::new(strategy, columns, options);
 
     // Each key needs an operator class, and a type and a collation that the strategy supports.
     for (at, key) in keys.iter().enumerate() {
         let ty = &partitioning.key.key_type(table, partitioning.key.columns[at].column).clone();
         partitioning.key.options.classes[at] = class(key, method, ty)?;
-        let is_hash = *strategy == PartitionStrategy::Hash;
+        let is_hash = strategy == PartitionStrategy::Hash;
         if is_hash && !ty.has_hash() {
             return Err(with_hint(super::index::no_default_class(ty, method)));
         }

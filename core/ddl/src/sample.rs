@@ -95,7 +95,8 @@ impl RowSample {
         let vector = decoder.decode_columns(&rows, &wanted)?.swap_remove(ordinal);
         Ok(Some(self.describe(
             (0..rows.len()).map(|row| vector.get(row)),
-            ((column.id, column.ty.oid()), &column.ty),
+            (column.id, column.ty.oid()),
+            &column.ty,
             decoder.width(),
         )))
     }
@@ -105,7 +106,8 @@ impl RowSample {
         &self,
         decoder: &RowDecoder,
         expr: &Expr,
-        key: ((u16, u32), &DataType),
+        column: (u16, u32),
+        ty: &DataType,
     ) -> Option<ColumnStatistics> {
         let zone = Zone::default();
         let wanted = Vec::from_iter(BTreeSet::from_iter(expr.columns()));
@@ -128,7 +130,7 @@ impl RowSample {
         }
         values.sort_by_key(|(at, _)| *at);
         (!values.is_empty()).then(|| {
-            self.describe(values.into_iter().map(|(_, value)| value), key, decoder.width())
+            self.describe(values.into_iter().map(|(_, value)| value), column, ty, decoder.width())
         })
     }
 
@@ -136,10 +138,10 @@ impl RowSample {
     fn describe(
         &self,
         values: impl ExactSizeIterator<Item = Datum>,
-        key: ((u16, u32), &DataType),
+        column: (u16, u32),
+        ty: &DataType,
         columns: usize,
     ) -> ColumnStatistics {
-        let (column, ty) = key;
         let rows = values.len();
         let comparable = |value| match value {
             Datum::Json(text) | Datum::Char(text, _) => Datum::Text(text),

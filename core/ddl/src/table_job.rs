@@ -67,8 +67,7 @@ pub async fn record(
 }
 
 /// Removes the record of a job that has failed, unless another session has taken it over.
-pub async fn remove(pending: (u32, TableJob), context: &ExecContext) -> Result<(), SqlError> {
-    let (table, job) = pending;
+pub async fn remove(table: u32, job: TableJob, context: &ExecContext) -> Result<(), SqlError> {
     let is_same = |stored: &TableJob| (stored.object, stored.session) == (job.object, job.session);
     let find = |catalog: &Catalog| {
         Ok(catalog.table_by_oid(table).filter(|table| table.jobs.iter().any(is_same)).cloned())

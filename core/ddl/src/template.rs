@@ -263,7 +263,7 @@ async fn copy_large_objects(
                 } else {
                     id.page_key(u64::from(page) * PAGE_BYTES)
                 };
-                writes.push(id.write((table, key), WriteKind::Put(found.row), None));
+                writes.push(id.write(table, key, WriteKind::Put(found.row), None));
             }
             txn.write(writes).await?;
         }

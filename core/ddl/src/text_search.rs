@@ -56,7 +56,7 @@ pub(crate) fn configuration(
     let scope = scope(context, &catalog);
     Ok(RoutineForm::Configuration(match (value(options, "parser")?, value(options, "copy")?) {
         (None, Some(name)) => scope.mapping(named(REGCONFIG, name, context)?)?,
-        (Some(name), None) if scope.is_built_in(name, (DEFAULT_PARSER, "default")) => {
+        (Some(name), None) if scope.is_built_in(name, DEFAULT_PARSER, "default") => {
             StoredMapping::new()
         }
         (Some(name), None) => return Err(undefined("parser", name)),
@@ -82,7 +82,7 @@ pub(crate) fn dictionary(
     }
     let (template, _) = TEMPLATES
         .into_iter()
-        .find(|template| scope.is_built_in(name, *template))
+        .find(|(oid, template)| scope.is_built_in(name, *oid, template))
         .ok_or_else(|| undefined("template", name))?;
     let others = options.iter().filter(|option| option.0.text != "template");
     let all = Vec::from_iter(others.map(|(key, value)| {

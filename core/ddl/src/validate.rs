@@ -47,7 +47,7 @@ pub(crate) async fn online(
         deferrable: false,
         allows_stale: false,
     };
-    let open = Rc::new(OpenTransaction::begin(services, modes, false, Default::default()));
+    let open = Rc::new(OpenTransaction::begin(services, modes, false, Vec::new(), 0));
     open.begin_statement(services).await?;
     let snapshot = ExecContext::new(Rc::clone(services), open, Rc::from([]), context.facts.clone());
     let mut new = TableDescriptor { version: old.version + 1, ..(**old).clone() };

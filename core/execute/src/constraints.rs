@@ -253,9 +253,9 @@ pub(crate) async fn new_entry(
     access: &TableAccess,
     context: &ExecContext,
     index: &IndexDescriptor,
-    keyed_row: (&[Datum], &Key),
+    row: &[Datum],
+    key: &Key,
 ) -> Result<Option<IndexEntry>, SqlError> {
-    let (row, key) = keyed_row;
     if !index.unique || index.has_exact_keys(&access.descriptor) {
         return entry(access, context, index, row, key).await;
     }

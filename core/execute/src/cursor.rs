@@ -161,7 +161,7 @@ impl Cursor {
     pub fn encoder<'a>(&'a self, formats: Option<&'a Formats>) -> Encoder<'a> {
         let context = &*self.run.context;
         let facts = &context.facts;
-        Encoder::new(formats, (Rc::clone(&facts.zone), facts.style), Some(context))
+        Encoder::new(formats, Rc::clone(&facts.zone), facts.style, Some(context))
     }
 
     /// Returns the next rows, at most `rows_max`.

@@ -137,7 +137,7 @@ impl RowSearch {
             // This holds for all rows.
             _ if RANGES_MAX <= self.ranges.len() => RangeTest::AtLeast(0, Vec::new()),
             TermQuery::Between(first, last) => {
-                let (span, route) = table.term_span((id, key), first, last);
+                let (span, route) = table.term_span(id, key, first, last);
                 self.add_range(index, [Step::EntrySpan(id, span, route)].into())
             }
             TermQuery::AtLeast(least, parts) => RangeTest::AtLeast(

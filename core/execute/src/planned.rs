@@ -291,41 +291,56 @@ pub fn plan(
     hints: &[Option<DataType>],
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
-    plan_with(statement, hints, facts, (&|_| None, &[], None, None))
+    plan_with(statement, hints, facts, RoutineNames::new(&|_| None, &[]))
 }
 
 /// As [`plan`], for parameters that were declared with these domains. They have the collations of the domains.
 pub fn plan_declared(
     statement: &Statement,
-    parameters: ParameterHints<'_>,
+    hints: &[Option<DataType>],
+    declared: &[TypeRules],
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
-    let (hints, declared) = parameters;
     let rules = Vec::from_iter(declared.iter().map(|declared_rules| TypeRules {
         collation: facts.catalog.domain_collation(declared_rules.domain),
         ..TypeRules::default()
     }));
-    plan_with(statement, hints, facts, (&|_| None, &rules, None, None))
+    plan_with(statement, hints, facts, RoutineNames::new(&|_| None, &rules))
 }
 
 /// The types of parameters and their rules, as far as a client has declared them.
 pub type ParameterHints<'a> = (&'a [Option<DataType>], &'a [TypeRules]);
 
 /// Finds the variable of a routine; see [`Names::variable`].
-pub(crate) type VariableLookup<'a> =
-    &'a dyn Fn(&[ast::Name]) -> Option<(usize, usize, NamePrecedence)>;
+pub type VariableLookup<'a> = &'a dyn Fn(&[ast::Name]) -> Option<(usize, usize, NamePrecedence)>;
 
-/// The variables of a routine, their rules, the resolutions of its body, and the collation of its arguments.
-type RoutineNames<'a> = (VariableLookup<'a>, &'a [TypeRules], Option<&'a Resolutions>, Option<u32>);
+/// What the names in a statement of a routine refer to.
+pub struct RoutineNames<'a> {
+    /// Finds a variable.
+    pub variables: VariableLookup<'a>,
+    /// The rules of the variables.
+    pub rules: &'a [TypeRules],
+    /// The objects that the stored body refers to.
+    pub resolved: Option<&'a Resolutions>,
+    /// The collation of the arguments.
+    pub collation: Option<u32>,
+}
+
+impl<'a> RoutineNames<'a> {
+    /// Returns names that consist only of variables.
+    pub fn new(variables: VariableLookup<'a>, rules: &'a [TypeRules]) -> Self {
+        Self { variables, rules, resolved: None, collation: None }
+    }
+}
 
 /// Plans a statement of a routine. Its variables are parameters.
 pub fn plan_with(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    variables: RoutineNames<'_>,
+    names: RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
-    budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
+    budget::bounded(|| bind_and_optimize(statement, hints, facts, names))
 }
 
 fn bind_and_optimize(
@@ -334,7 +349,7 @@ fn bind_and_optimize(
     facts: &PlanFacts,
     names: RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
-    let (variables, rules, resolved, collation) = names;
+    let RoutineNames { variables, rules, resolved, collation } = names;
     // Another cell may replace the statistics meanwhile.
     let epoch = facts.services.common.statistics.epoch();
 

@@ -233,7 +233,7 @@ async fn fetch(
     let wait = run.context.facts.wait;
     let txn = &run.context.open.txn;
     let index_ref = access.rows();
-    let found = txn.get_one((index_ref, route, &key), lock, wait, run.command).await?;
+    let found = txn.get_one(index_ref, route, &key, lock, wait, run.command).await?;
     access.scans(&run.context.services.common.statistics, Some(0)).add(1, found.is_some().into());
     let Some(mut found) = found else { return Ok(Vec::new()) };
     super::large::restore_one(access, &mut found, (&scan.needed, run.command), &run.context)

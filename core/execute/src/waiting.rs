@@ -152,7 +152,7 @@ impl WaitingCall {
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,
             Self::Maintenance(call) => {
                 let argument = args.into_iter().next().unwrap_or(Datum::Null);
-                routines.call_maintenance((call, name), argument, context).await
+                routines.call_maintenance(call, name, argument, context).await
             }
         }
     }

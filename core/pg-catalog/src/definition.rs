@@ -99,7 +99,7 @@ pub fn key(
     let collated = || {
         let printed_key = stored
             .names_collation()
-            .then(|| printed(context, (stored, StoredKind::Key(table)), pretty));
+            .then(|| printed(context, stored, StoredKind::Key(table), pretty));
         let (operand, collation) = printed_key??.collated?;
         let text = as_key(operand);
         match index.options.tuning.collations.contains_key(&place) {
@@ -133,12 +133,13 @@ pub(crate) fn over_table(
 
 fn printed(
     context: &ExecContext,
-    expression: (&StoredSql, StoredKind<'_>),
+    stored: &StoredSql,
+    kind: StoredKind<'_>,
     pretty: bool,
 ) -> Option<PrintedExpression> {
     let catalog = context.catalog().ok()?;
     let spelling = spelling(context, &catalog);
-    printed_expression(expression, pretty, spelling, Definer::new(&spelling.scope, context))
+    printed_expression(stored, kind, pretty, spelling, Definer::new(&spelling.scope, context))
 }
 
 /// Returns the default of a column, a domain or a parameter with a type.
@@ -153,12 +154,12 @@ pub(crate) fn value(
     } else {
         StoredKind::Default(ty, "")
     };
-    printed(context, (stored, kind), pretty).map(|expression| expression.text).unwrap_or_else(
-        || match context.catalog() {
+    printed(context, stored, kind, pretty).map(|expression| expression.text).unwrap_or_else(|| {
+        match context.catalog() {
             Ok(catalog) => spelling(context, &catalog).value(stored),
             Err(_) => stored.text.clone(),
-        },
-    )
+        }
+    })
 }
 
 /// Prints an expression. Returns its text with the present names if that is not possible.
@@ -171,13 +172,10 @@ fn of_kind(
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.over(table) };
     let spelling = spelling(context, &catalog);
-    printed(context, (stored, kind), pretty).map(|expression| expression.text).unwrap_or_else(
-        || {
-            let members = MemberUses::of_expression(stored, kind, &spelling.scope);
-            spelling
-                .shown(stored, &members, &BTreeMap::new(), |name| stored.column_name(name, table))
-        },
-    )
+    printed(context, stored, kind, pretty).map(|expression| expression.text).unwrap_or_else(|| {
+        let members = MemberUses::of_expression(stored, kind, &spelling.scope);
+        spelling.shown(stored, &members, &BTreeMap::new(), |name| stored.column_name(name, table))
+    })
 }
 
 /// Returns the WHEN of a trigger.
@@ -190,7 +188,7 @@ pub(crate) fn trigger_condition(
     let Ok(catalog) = context.catalog() else { return stored.text.clone() };
     let spelling = spelling(context, &catalog);
     let kind = catalog.table_or_view(table.oid).map(StoredKind::Trigger);
-    kind.and_then(|kind| printed(context, (stored, kind), pretty))
+    kind.and_then(|kind| printed(context, stored, kind, pretty))
         .map(|expression| expression.text)
         .unwrap_or_else(|| {
             let members = kind.map(|kind| MemberUses::of_expression(stored, kind, &spelling.scope));

@@ -228,8 +228,8 @@ impl Session {
             return Ok(());
         };
         let hot = self.settings.hot();
-        let text = (Rc::clone(&hot.zone), hot.style);
-        let encoder = Encoder::new(Some(formats), text, Some(&**cursor.context()));
+        let encoder =
+            Encoder::new(Some(formats), Rc::clone(&hot.zone), hot.style, Some(&**cursor.context()));
         for row in &rows {
             self.replies.row(fields.len(), |out| encoder.encode(fields, row, out))?;
             if work::is_slice_spent() {

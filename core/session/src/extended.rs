@@ -237,7 +237,8 @@ impl Session {
         hints: planned::ParameterHints<'_>,
         catalog: Rc<Catalog>,
     ) -> Result<Rc<Planned>, SqlError> {
-        Ok(Rc::new(planned::plan_declared(statement, hints, &self.plan_facts(catalog))?))
+        let (types, rules) = hints;
+        Ok(Rc::new(planned::plan_declared(statement, types, rules, &self.plan_facts(catalog))?))
     }
 
     /// Returns the environment in which statements are planned.

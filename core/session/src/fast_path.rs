@@ -257,7 +257,7 @@ impl Session {
         };
         let (values, columns) = query.values(access, row)?;
         let hot = self.settings.hot();
-        let encoder = Encoder::new(formats, (Rc::clone(&hot.zone), hot.style), None);
+        let encoder = Encoder::new(formats, Rc::clone(&hot.zone), hot.style, None);
         let result = columns.iter().map(|at| &values[*at]);
         self.replies.row(fields.len(), |out| encoder.encode(fields, result, out))
     }

@@ -134,7 +134,7 @@ impl Session {
         self.objects.has_table_job.set(false);
 
         // After an error, roll back and try to remove the record. If it remains, the cluster runs the job again.
-        let (Err(error), Some(job)) = (&result, recorded) else { return result };
+        let (Err(error), Some((table, job))) = (&result, recorded) else { return result };
         self.transactions.abort(&self.services, Block::Idle).await;
         if let Some(counted) = counted {
             self.excuse_attempt(counted, error);
@@ -142,7 +142,9 @@ impl Session {
         if !self.services.source.lacks_majority() && !self.leaves_cleanup(error) {
             self.begin_cleanup();
             if self
-                .job_step(Duration::ZERO, async |context| table_job::remove(job, context).await)
+                .job_step(Duration::ZERO, async |context| {
+                    table_job::remove(table, job, context).await
+                })
                 .await
                 .is_ok()
             {

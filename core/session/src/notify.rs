@@ -64,8 +64,7 @@ impl Session {
     }
 
     /// Removes the notifications of a statement that is repeated.
-    pub(crate) fn rewind_notifications(&self, marks: (NotificationMark, RoutineMark)) {
-        let (mark, routines) = marks;
+    pub(crate) fn rewind_notifications(&self, mark: NotificationMark, routines: RoutineMark) {
         if let Some(open) = &self.transactions.open {
             open.notifications().borrow_mut().rewind(mark);
             open.routines.borrow_mut().rewind(routines);
@@ -97,7 +96,6 @@ impl Session {
                 return Err(error);
             }
         };
-        let origin = (self.database.oid, self.process);
 
         // The channels of the session change only if the commit succeeds.
         let result = self.transactions.commit(&services).await;
@@ -111,7 +109,11 @@ impl Session {
         if let Some(reservation) = reservation {
             let at = reservation.at();
             let is_own = self.listener.wants(&notifications);
-            if !services.notifier.publish(reservation, origin, notifications).await {
+            if !services
+                .notifier
+                .publish(reservation, self.database.oid, self.process, notifications)
+                .await
+            {
                 let message = "the notifications of the transaction may be lost";
                 self.warn(sqlstate::WARNING, message);
             } else if is_own {

@@ -169,7 +169,8 @@ impl Session {
         let context = self.context(&open, &Rc::from([]));
         let encoder = Encoder::new(
             formats,
-            (Rc::clone(&context.facts.zone), context.facts.style),
+            Rc::clone(&context.facts.zone),
+            context.facts.style,
             Some(&*context),
         );
         for at in places {

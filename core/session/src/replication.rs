@@ -113,7 +113,7 @@ impl Session {
     /// Returns a context with the present catalog. Its transaction has ended, so it keeps no row versions.
     async fn detached_context(&self) -> Result<Rc<ExecContext>, SqlError> {
         let modes = Modes { allows_stale: false, ..self.default_modes() };
-        let open = Rc::new(OpenTransaction::begin(&self.services, modes, true, (Vec::new(), 0)));
+        let open = Rc::new(OpenTransaction::begin(&self.services, modes, true, Vec::new(), 0));
         open.begin_statement(&self.services).await?;
         open.txn.rollback().await?;
         Ok(self.context(&open, &Rc::from([])))
@@ -256,7 +256,8 @@ impl Session {
         self.replies.push(ClientReply::RowDescription(describe(&fields, &Formats::All(0))));
         let encoder = Encoder::new(
             None,
-            (Rc::clone(&self.settings.hot().zone), self.settings.hot().style),
+            Rc::clone(&self.settings.hot().zone),
+            self.settings.hot().style,
             None,
         );
         self.replies.row(fields.len(), |out| encoder.encode(&fields, row, out))

@@ -43,7 +43,7 @@ impl Session {
         let mut failures = Failures::default();
         loop {
             let mark = self.replies.mark();
-            let notifications = self.mark_notifications();
+            let (notifications, routines) = self.mark_notifications();
             let writes = self.write_count();
             let effects = self.effects();
             let undoable = self.undoable(request);
@@ -91,7 +91,7 @@ impl Session {
             let is_local =
                 error.state == STATEMENT_RETRY && failures.all <= knob::statement_replays_max();
             if may_repeat && is_undone && is_local {
-                self.rewind_notifications(notifications);
+                self.rewind_notifications(notifications, routines);
             } else if may_repeat && alone {
                 Box::pin(self.restart_transaction(request, error, &mut failures)).await?;
             } else if let Some(block) = self.repeatable_block(request, &error)

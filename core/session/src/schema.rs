@@ -63,7 +63,7 @@ impl Session {
         for _ in 0..knob::statement_plans_max() {
             let hints: Vec<_> = types.iter().cloned().map(Some).collect();
             let facts = self.plan_facts(open.catalog().await?).with_values(values);
-            let planned = Rc::new(planned::plan_declared(statement, (&hints, rules), &facts)?);
+            let planned = Rc::new(planned::plan_declared(statement, &hints, rules, &facts)?);
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
                 Some(table) => self.await_tables(table, &planned, open).await?,

@@ -129,8 +129,8 @@ impl Transactions {
         }
         let modes = self.modes.unwrap_or(default);
         let autocommit = autocommit && self.block == Block::Idle;
-        let before = (std::mem::take(&mut self.refused), self.replays);
-        self.adopt(OpenTransaction::begin(services, modes, autocommit, before))
+        let refused = std::mem::take(&mut self.refused);
+        self.adopt(OpenTransaction::begin(services, modes, autocommit, refused, self.replays))
     }
 
     /// Begins a transaction that repeats `failed`, with the same `now()` and the same numbers from sequences.
@@ -145,7 +145,8 @@ impl Transactions {
             services,
             self.modes.unwrap_or(default),
             false,
-            (Vec::new(), replays),
+            Vec::new(),
+            replays,
         );
         (open.began, open.volatile) = (failed.began, failed.volatile.for_repeat());
         self.adopt(open);

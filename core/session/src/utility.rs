@@ -348,7 +348,7 @@ impl Session {
         if formats.is_none() {
             self.replies.push(ClientReply::RowDescription(describe(fields, &Formats::All(0))));
         }
-        let encoder = Encoder::new(formats, (Rc::default(), self.settings.hot().style), None);
+        let encoder = Encoder::new(formats, Rc::default(), self.settings.hot().style, None);
         for row in rows {
             self.replies.row(fields.len(), |out| encoder.encode(fields, &row, out))?;
         }

@@ -7,6 +7,7 @@ use shardforge_base::auth::origin::TlsRule;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::heap::HeapMeter;
 use shardforge_base::limit;
+use shardforge_kv::recovery::health::Watermarks;
 use shardforge_kv::replica::gc::DEAD_MIN;
 use shardforge_kv::replica::horizon::VERSIONS_TTL;
 use shardforge_kv::shard::placement::Policy;
@@ -141,7 +142,7 @@ pub struct Tuning {
     /// Upper bound for the bytes of all snapshots that the node sends in a second.
     pub snapshot_bytes_per_s: u64,
     /// Used percent of the disk for a warning, and for the refusal of new rows.
-    pub watermarks: (u8, u8),
+    pub watermarks: Watermarks,
     /// Where replicas and leaders go. The values of the node that leads the system shard count.
     pub placement: Policy,
     /// What sessions use and show.
@@ -155,7 +156,7 @@ impl Default for Tuning {
             flush_every: Duration::from_secs(60),
             scrub_every: Duration::from_hours(24),
             snapshot_bytes_per_s: 100 << 20,
-            watermarks: (85, 92),
+            watermarks: Watermarks { low: 85, full: 92 },
             placement: Policy::default(),
             sql: ServerSettings::default(),
         }
@@ -165,7 +166,7 @@ impl Default for Tuning {
 impl Tuning {
     /// Checks the values that depend on each other. The error is a sentence for the operator.
     pub fn validate(&self) -> Result<(), String> {
-        let (low, full) = self.watermarks;
+        let Watermarks { low, full } = self.watermarks;
         if full < low {
             return Err(format!(
                 "the disk would be full at {full} %, before the warning at {low} %"

@@ -146,10 +146,10 @@ impl MissingPlaces {
         // At or above the timestamp at which the catalog was read.
         let now = services.source.report_horizon().await?.granted;
         let mut standings = self.standings.borrow_mut();
-        for place in places.keys() {
-            let standing = standings.entry(*place).or_insert(Standing::Unseen(now));
+        for &(shard, table, index) in places.keys() {
+            let standing = standings.entry((shard, table, index)).or_insert(Standing::Unseen(now));
             *standing = match *standing {
-                _ if exists(&catalog, *place) => Standing::Present,
+                _ if exists(&catalog, table, index) => Standing::Present,
                 Standing::Present => Standing::Dropped(now),
                 Standing::Unseen(_) if is_final => Standing::Dropped(now),
                 unchanged => unchanged,
@@ -159,8 +159,7 @@ impl MissingPlaces {
     }
 }
 
-fn exists(catalog: &Catalog, place: Place) -> bool {
-    let (_, table, index) = place;
+fn exists(catalog: &Catalog, table: TableId, index: Option<IndexId>) -> bool {
     catalog.table_of_rows(table).is_some_and(|table| {
         index.is_none_or(|index| table.stored_indexes().any(|stored_index| stored_index == index))
     })

@@ -267,7 +267,7 @@ fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) 
     let health = shared.recovery.health.borrow();
     let local_level = space_level(shared);
     let free = health.space.available >> 20;
-    let needed = health.space.needed(shared.tuning.borrow().watermarks.1).div_ceil(1 << 20);
+    let needed = health.space.needed(shared.tuning.borrow().watermarks.full).div_ceil(1 << 20);
     let figures = || format!("{} has {free} MiB free, writes need {needed} MiB", shared.me());
 
     // Report the space of this node.

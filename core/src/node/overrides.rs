@@ -51,8 +51,8 @@ const KEYS: &[Overridable] = &[
     ("sql.total_disk_size", ANY_SIZE, |to, n| to.sql.analytic.shared_disk_bytes = n as usize),
     ("sql.total_memory_size", ANY_SIZE, |to, n| to.sql.analytic.total_bytes = n as usize),
     ("storage.column_cache_size", ANY_SIZE, |to, n| to.sql.analytic.cache_bytes = n as usize),
-    ("storage.disk_full_percent", Form::Whole(1, 99), |to, n| to.watermarks.1 = n as u8),
-    ("storage.disk_warn_percent", Form::Whole(1, 99), |to, n| to.watermarks.0 = n as u8),
+    ("storage.disk_full_percent", Form::Whole(1, 99), |to, n| to.watermarks.full = n as u8),
+    ("storage.disk_warn_percent", Form::Whole(1, 99), |to, n| to.watermarks.low = n as u8),
     ("storage.scrub_interval_sec", Form::Whole(0, YEAR_SEC), |to, n| to.scrub_every = Duration::from_secs(n)),
     ("storage.vector_cache_size", ANY_SIZE, |to, n| to.sql.analytic.vector_bytes = n as usize),
 ];

@@ -90,7 +90,8 @@ impl Scrubber {
         self: &Rc<Self>,
         store: &OutboxStore,
         order: ScrubOrder,
-        counted: (Timestamp, HashRange),
+        threshold: Timestamp,
+        hashes: HashRange,
     ) {
         self.reset();
         shardforge_kv::mark!(ScrubBegun, store.shard);
@@ -103,7 +104,7 @@ impl Scrubber {
             StorageEffect::OpenSnapshot(token, store.shard)
         }));
         let task = self.step.spawn(async move {
-            let sum = me.read(pin, order.is_urgent, counted).await;
+            let sum = me.read(pin, order.is_urgent, threshold, hashes).await;
             me.result.set(sum.map(|sum| (order.id, sum)));
         });
         *self.task.borrow_mut() = Some(task);
@@ -114,9 +115,9 @@ impl Scrubber {
         &self,
         pin: Pin,
         is_urgent: bool,
-        counted: (Timestamp, HashRange),
+        threshold: Timestamp,
+        hashes: HashRange,
     ) -> Option<u64> {
-        let (threshold, hashes) = counted;
         let store = pin.0.clone();
         let mut checksum = RowChecksum::default();
         loop {

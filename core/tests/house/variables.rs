@@ -20,6 +20,29 @@ impl Violations {
     fn add(&mut self, place: &impl Spanned, what: &str) {
         self.0.push(format!("line {}: {what}", place.span().start().line));
     }
+
+    /// Refuses each parameter of tuple type that a statement `let (…) = parameter;` of the body takes apart.
+    fn check_unpacked(&mut self, signature: &syn::Signature, body: &syn::Block) {
+        for statement in &body.stmts {
+            if let syn::Stmt::Local(syn::Local {
+                pat: syn::Pat::Tuple(_), init: Some(init), ..
+            }) = statement
+                && let syn::Expr::Path(value) = &*init.expr
+                && signature.inputs.iter().any(|parameter| is_tuple_named(parameter, &value.path))
+            {
+                self.add(statement, "use a parameter for each value, or a struct");
+            }
+        }
+    }
+}
+
+/// Whether a parameter has this name, and is a tuple or a reference to one.
+fn is_tuple_named(parameter: &syn::FnArg, name: &syn::Path) -> bool {
+    let syn::FnArg::Typed(typed) = parameter else { return false };
+    let ty =
+        if let syn::Type::Reference(reference) = &*typed.ty { &reference.elem } else { &typed.ty };
+    matches!(**ty, syn::Type::Tuple(_))
+        && matches!(&*typed.pat, syn::Pat::Ident(pattern) if name.is_ident(&pattern.ident))
 }
 
 impl<'ast> Visit<'ast> for Violations {
@@ -51,6 +74,16 @@ impl<'ast> Visit<'ast> for Violations {
             self.add(parameter, "use a parameter for each value, or a struct");
         }
         visit::visit_fn_arg(self, parameter);
+    }
+
+    fn visit_item_fn(&mut self, function: &'ast syn::ItemFn) {
+        self.check_unpacked(&function.sig, &function.block);
+        visit::visit_item_fn(self, function);
+    }
+
+    fn visit_impl_item_fn(&mut self, function: &'ast syn::ImplItemFn) {
+        self.check_unpacked(&function.sig, &function.block);
+        visit::visit_impl_item_fn(self, function);
     }
 
     /// Checks the macros whose arguments are expressions or items.
@@ -92,6 +125,9 @@ fn each_rule_has_an_example_that_breaks_it() {
         ("functions! { fn f(own: u8) {} }", 1),
         ("fn f() { let (low, high): (u8, u8) = (1, 2); }", 1),
         ("fn f((low, high): (u8, u8)) {}", 1),
+        ("fn f(bounds: (u8, u8)) { let (low, high) = bounds; }", 1),
+        ("impl A { fn f(&self, bounds: &(u8, u8)) { let (low, high) = bounds; } }", 1),
+        ("fn f(entry: (u8, u8)) { entries.push(entry); }", 0),
         ("fn f() { let (low, high) = bounds(); rows.map(|(key, _)| key); }", 0),
         ("fn f() { let (Some(low), Some(high)) = (first, last) else { return }; }", 0),
     ] {

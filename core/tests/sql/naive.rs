@@ -236,19 +236,19 @@ impl Generator {
                 }
             }
             choice => {
-                let right = self.column(if choice == 3 { columns } else { &[] }, 0, kind);
-                self.comparison((a, left), right)
+                let (b, right) = self.column(if choice == 3 { columns } else { &[] }, 0, kind);
+                self.comparison(a, left, b, right)
             }
         }
     }
 
     fn comparison(
         &mut self,
-        first: (String, Function<i64>),
-        second: (String, Function<i64>),
+        a: String,
+        left: Function<i64>,
+        b: String,
+        right: Function<i64>,
     ) -> (String, Function<bool>) {
-        let (a, left) = first;
-        let (b, right) = second;
         let (sign, test) = self.pick(&[
             ("=", Ordering::is_eq as fn(Ordering) -> bool),
             ("<>", Ordering::is_ne),
@@ -381,19 +381,18 @@ impl Generator {
             }
             _ => {
                 let (sql, kind, summary) = self.aggregate(&inner.columns);
-                let left = self.scalar(outer, kind);
+                let (a, left) = self.scalar(outer, kind);
                 self.comparison(
+                    a,
                     left,
-                    (
-                        format!("(SELECT {sql} {from})"),
-                        Rc::new(move |row| {
-                            summary(
-                                &pairs(row, &inner, &test)
-                                    .map(|pair| pair[width..].to_vec())
-                                    .collect::<Vec<_>>(),
-                            )
-                        }),
-                    ),
+                    format!("(SELECT {sql} {from})"),
+                    Rc::new(move |row| {
+                        summary(
+                            &pairs(row, &inner, &test)
+                                .map(|pair| pair[width..].to_vec())
+                                .collect::<Vec<_>>(),
+                        )
+                    }),
                 )
             }
         }

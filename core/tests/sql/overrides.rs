@@ -3,6 +3,7 @@
 use shardforge_core::node::CoreConfig;
 use shardforge_core::node::config::Tuning;
 use shardforge_core::node::input::Input;
+use shardforge_core::recovery::health::Watermarks;
 use shardforge_core::sql::context::server::ConfiguredKey;
 
 use crate::harness::{Client, World};
@@ -82,7 +83,10 @@ fn a_key_that_contradicts_the_file_raises_an_alarm() {
     let (mut world, client) = start();
     world.query(&client, "alter system set storage.disk_warn_percent = 90");
     world.query(&client, "select pg_reload_conf()");
-    world.input(Input::Reconfigured(Box::new(Ok(Tuning { watermarks: (70, 80), ..tuning() }))));
+    world.input(Input::Reconfigured(Box::new(Ok(Tuning {
+        watermarks: Watermarks { low: 70, full: 80 },
+        ..tuning()
+    }))));
     for (sql, alarms) in
         [("select 1", "configuration\nSELECT 1\n"), ("alter system reset all", "SELECT 0\n")]
     {

@@ -43,7 +43,7 @@ use shardforge_io_real::security::audit::AuditLog;
 use shardforge_io_real::security::encryption::DataKeys;
 use shardforge_io_real::security::tls::Tls;
 use shardforge_io_real::server;
-use shardforge_io_real::shell::{Parts, Setting};
+use shardforge_io_real::shell::{CompletionQueue, Parts, Setting};
 use shardforge_io_real::tcp::Tcp;
 use shardforge_io_real::telemetry::files;
 use shardforge_io_real::telemetry::traces::TraceExporter;
@@ -303,7 +303,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     tokio::task::spawn_local(signals(stop));
     let on_serving = Box::new(announcer(addresses, node, welcome));
     let identity = Arc::new(Identity::new(node));
-    let queue = (completions, completed);
+    let queue = CompletionQueue { completions, completed };
     let ended = server::run(Tcp(tls), identity, ports, parts, queue, setting, on_serving).await;
     audit.close();
     // Release the lock of the data directory last.

@@ -31,7 +31,7 @@ async fn rows_of(target: &Target, manifest: &Manifest, number: usize) -> Fallibl
         .block(manifest, number)
         .await?
         .into_iter()
-        .map(|row| DatedRow::decode(row, state))
+        .map(|(key, value)| DatedRow::decode(key, value, state))
         .collect::<Result<_, _>>()?)
 }
 

@@ -18,6 +18,7 @@ use ::config::{Config, ConfigError};
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::node::cells::default_cell_count;
 use shardforge_core::node::config::Tuning;
+use shardforge_core::recovery::health::Watermarks;
 use shardforge_core::shard::placement::Policy;
 use shardforge_core::sql::context::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
@@ -412,7 +413,7 @@ impl Reading<'_> {
             flush_every: self.seconds("raft.max_snapshot_interval_sec")?,
             scrub_every: self.seconds("storage.scrub_interval_sec")?,
             snapshot_bytes_per_s: self.value("replication.snapshot_rate")?,
-            watermarks: (self.value(low)?, self.value(full)?),
+            watermarks: Watermarks { low: self.value(low)?, full: self.value(full)? },
             placement: self.placement()?,
             sql: ServerSettings {
                 analytic: self.analytic()?,

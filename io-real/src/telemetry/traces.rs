@@ -68,7 +68,7 @@ impl TraceExporter {
             let mut batch = Vec::new();
             let mut is_down = false;
             while let count @ 1.. = records.recv_many(&mut batch, BATCH_MAX).await {
-                let scope = json!({ "scope": { "name": "shardforge" }, "spans": Value::from_iter(batch.drain(..).flat_map(spans)) });
+                let scope = json!({ "scope": { "name": "shardforge" }, "spans": Value::from_iter(batch.drain(..).flat_map(|(record, ended)| spans(record, ended))) });
                 let body = json!({ "resourceSpans": [{ "resource": { "attributes": resource }, "scopeSpans": [scope] }] });
                 let sent = client
                     .post(url.clone())
@@ -116,8 +116,7 @@ fn new_id() -> String {
 }
 
 /// Returns the span of a statement, followed by those of its steps.
-fn spans(statement: (StatementRecord, Mono)) -> Vec<Value> {
-    let (record, ended) = statement;
+fn spans(record: StatementRecord, ended: Mono) -> Vec<Value> {
     const KINDS: [u8; 3] = [1, 2, 3];
     let [internal, server, client] = KINDS;
     let (parent, steps) = record.trace.unwrap_or_default();

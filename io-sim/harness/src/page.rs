@@ -28,8 +28,7 @@ pub struct Shown {
 }
 
 /// Returns a line of the trace as the page shows it. Faults have a list of their own, and single calls are left out.
-fn readable(entry: &(u64, String)) -> Option<(u64, String)> {
-    let (at, note) = entry;
+fn readable(at: u64, note: &str) -> Option<(u64, String)> {
     if note.starts_with("fault: ") || note.starts_with("caller ") {
         return None;
     }
@@ -40,7 +39,7 @@ fn readable(entry: &(u64, String)) -> Option<(u64, String)> {
         }
         None => note.replace("serving=true", "serves").replace("serving=false", "does not serve"),
     };
-    Some((*at, text))
+    Some((at, text))
 }
 
 impl Shown {
@@ -109,7 +108,7 @@ impl Shown {
         let data = serde_json::json!({
             "title": title, "failure": failure, "summary": summary, "schedule": schedule,
             "conditions": conditions, "replay": replay, "faults": recording.faults,
-            "notes": recording.notes.iter().filter_map(readable).collect::<Vec<_>>(), "frames": recording.frames, "nodes": recording.nodes, "statements": recording.statements,
+            "notes": recording.notes.iter().filter_map(|(at, note)| readable(*at, note)).collect::<Vec<_>>(), "frames": recording.frames, "nodes": recording.nodes, "statements": recording.statements,
         });
         include_str!("page.html").replace("RUN_AS_JSON", &data.to_string().replace('<', "\\u003c"))
     }

@@ -12,7 +12,7 @@ use shardforge_io_real::front::pgwire::Admission;
 use shardforge_io_real::peer::{Identity, Transport, admin};
 use shardforge_io_real::ports::{Completions, Network};
 use shardforge_io_real::security::Security;
-use shardforge_io_real::shell::{self, Ports, Setting};
+use shardforge_io_real::shell::{self, CompletionQueue, Ports, Setting};
 use shardforge_io_sim::machines::Machines;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -108,7 +108,7 @@ async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoi
         cells: Default::default(),
     };
     let identity = Arc::new(Identity::new(id));
-    let queue = (completions, completed);
+    let queue = CompletionQueue { completions, completed };
     let ended = shell::run(network, identity, ports, parts, queue, setting, || {}).await;
     Err(format!("{host} halted: {ended:?}").into())
 }

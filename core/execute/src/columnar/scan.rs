@@ -311,7 +311,7 @@ impl BlockScan {
         let written = match &self.written {
             Some(known) => known,
             None => self.written.insert(
-                txn.written_keys(self.index_ref, (&self.rest, self.hashes), reader.command).await?,
+                txn.written_keys(self.index_ref, &self.rest, self.hashes, reader.command).await?,
             ),
         };
 
@@ -437,8 +437,13 @@ impl BlockScan {
         let services = reader.services;
         let batch = self.batch(&block);
         self.counters.add(0, block.rows);
-        if let Some(cache) = place {
-            services.common.columns.lock().insert(cache, block, services.analytic().cache_bytes);
+        if let Some((table, scan)) = place {
+            services.common.columns.lock().insert(
+                table,
+                scan,
+                block,
+                services.analytic().cache_bytes,
+            );
         }
         Ok(batch)
     }

@@ -65,11 +65,11 @@ impl TextColumns {
     /// Converts the field with this number to a value.
     pub(super) fn value(
         &self,
-        column: (usize, &DataType),
+        number: usize,
+        ty: &DataType,
         field: &[u8],
         moment: &Moment<'_>,
     ) -> Result<Datum, SqlError> {
-        let (number, ty) = column;
         match self.0.get(number) == Some(&1) {
             true => field_value(ty, read_text(field)?, moment),
             false => read_binary(ty, field),

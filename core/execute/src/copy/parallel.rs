@@ -69,15 +69,15 @@ impl RecordConverter {
         &self,
         records: &RecordBlock,
         texts: &TextColumns,
-        rowid: (i64, i64),
+        rowid_high: i64,
+        first_rowid_low: i64,
     ) -> Option<EncodedRows> {
-        let (high, low) = rowid;
         let table = &self.table;
         let moment = Moment { now: self.now, zone: &self.zone, style: self.style };
         let mut encoder = BatchEncoder::new(table, 0..table.indexes.len());
         let mut row = vec![Datum::Null; table.columns.len()];
         let mut size = InputSize::default();
-        for (low, (_, record)) in (low..).zip(records.iter()) {
+        for (low, (_, record)) in (first_rowid_low..).zip(records.iter()) {
             self.fill(&mut row, record, texts, &moment, &mut size)?;
             if table
                 .columns
@@ -88,7 +88,7 @@ impl RecordConverter {
                 return None;
             }
             let bytes = encoder.access.encode(self.stamp, &row).ok()?;
-            encoder.add_row(&row, &bytes, (high, low))?;
+            encoder.add_row(&row, &bytes, (rowid_high, low))?;
         }
         Some(encoder.finish())
     }
@@ -107,7 +107,7 @@ impl RecordConverter {
             for (number, (field, at)) in binary::fields(record).zip(&self.columns).enumerate() {
                 row[*at] = match field {
                     Some(bytes) => {
-                        size.counted(texts.value((number, ty(*at)), bytes, moment).ok()?).ok()?
+                        size.counted(texts.value(number, ty(*at), bytes, moment).ok()?).ok()?
                     }
                     None => Datum::Null,
                 };
@@ -178,9 +178,9 @@ impl ParallelRecords {
         if !self.block.records.is_empty() {
             let block = std::mem::take(&mut self.block);
             let converter = Arc::clone(&self.converter);
-            let rowid = context.services.next_rowids(block.records.len());
+            let (high, low) = context.services.next_rowids(block.records.len());
             self.jobs.push_back(context.services.compute(move || {
-                let rows = converter.convert(&block, &texts, rowid);
+                let rows = converter.convert(&block, &texts, high, low);
                 Ok((block, rows))
             }));
         }

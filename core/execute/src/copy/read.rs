@@ -360,7 +360,7 @@ impl<'a> CopyIn<'a> {
         for (number, (field, ordinal)) in binary::fields(record).zip(&self.columns).enumerate() {
             let Some(bytes) = field else { continue };
             let column = &table.columns[*ordinal];
-            let value = texts.value((number, &column.ty), bytes, &moment);
+            let value = texts.value(number, &column.ty, bytes, &moment);
             row[*ordinal] = value.and_then(|value| size.counted(value)).map_err(|error| {
                 let place = format!("COPY {}, line {line}, column {}", table.name, column.name);
                 error.context(&place)

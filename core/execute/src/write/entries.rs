@@ -31,7 +31,7 @@ impl TableWriter<'_> {
         if index.options.is_inverted {
             Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
         }
-        let Some(entry) = constraints::new_entry(&access, self.context, index, (row, key)).await?
+        let Some(entry) = constraints::new_entry(&access, self.context, index, row, key).await?
         else {
             return Ok(());
         };
@@ -61,11 +61,11 @@ impl TableWriter<'_> {
                 context,
             )
             .await?;
-            let row = (&access.decode_some(&found.row, &wanted)?[..], &found.key);
+            let row = &access.decode_some(&found.row, &wanted)?[..];
             if index.options.is_inverted {
-                Box::pin(self.change_terms(at, None, Some(row))).await?;
+                Box::pin(self.change_terms(at, None, Some((row, &found.key)))).await?;
             }
-            entries.extend(constraints::new_entry(&access, context, index, row).await?);
+            entries.extend(constraints::new_entry(&access, context, index, row, &found.key).await?);
             context.tick(2).await;
         }
 
@@ -105,7 +105,7 @@ impl TableWriter<'_> {
                 Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
             }
             let Some(entry) =
-                constraints::new_entry(&access, self.context, index, (row, key)).await?
+                constraints::new_entry(&access, self.context, index, row, key).await?
             else {
                 continue;
             };
@@ -165,7 +165,7 @@ impl TableWriter<'_> {
             }
             let gone = self.old_entry(index, old).await?;
             let come = match index.options.takes_entries() {
-                true => constraints::new_entry(&access, self.context, index, (new, key)).await?,
+                true => constraints::new_entry(&access, self.context, index, new, key).await?,
                 false => None,
             };
             if let Some(gone) = gone {
@@ -253,7 +253,7 @@ impl TableWriter<'_> {
             {
                 let id = index.term_id();
                 let tag = self.tags.get(at).copied().unwrap_or_default();
-                let IndexEntry { key, hash, row } = access.term_entry((id, *key), term, row_key)?;
+                let IndexEntry { key, hash, row } = access.term_entry(id, *key, term, row_key)?;
                 match side {
                     0 => self.push(access.index_ref(id), hash, key, WriteKind::Delete, None, tag),
                     _ if self.is_bulk => self.bulk_put(at, id, key, hash, row)?,

@@ -129,7 +129,7 @@ impl TableWriter<'_> {
                 let (Some((first, ..)), Some((last, ..))) = (batch.first(), batch.last()) else {
                     continue;
                 };
-                if keys.are_larger(table, *index, (first, last)) {
+                if keys.are_larger(table, *index, first, last) {
                     continue;
                 }
                 for (key, hash, _) in batch {

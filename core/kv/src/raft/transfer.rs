@@ -82,8 +82,15 @@ impl Client {
         wait: Duration,
     ) -> Sent<SnapshotResponse<TypeConfig>> {
         let peers = &self.peers;
-        let asked = (peers.next_id(), RaftRequest::LogEnd);
-        let end = self.ask_on(asked, wait, knob::transfer_first_timeout(), |_| ()).await?;
+        let end = self
+            .ask_on(
+                peers.next_id(),
+                RaftRequest::LogEnd,
+                wait,
+                knob::transfer_first_timeout(),
+                |_| (),
+            )
+            .await?;
         let sending = Sending::begin(peers, self.target, after);
         // A snapshot has all applied entries, but openraft credits the follower only with the flushed ones.
         // So the log may be purged past that position although the follower lacks nothing.
@@ -102,26 +109,27 @@ impl Client {
             term_starts: peers.log.term_starts(open.meta.last),
         };
         self.expect_taken(
-            self.ask_on((transfer, begin), wait, knob::transfer_silence_max(), |_| ()).await?,
+            self.ask_on(transfer, begin, wait, knob::transfer_silence_max(), |_| ()).await?,
         )?;
         let mut chunks = 0;
         while let Some(bytes) = open.source.next_chunk().await.map_err(local_error)? {
             assert!(bytes.len() <= limit::SNAPSHOT_CHUNK_BYTES, "a chunk exceeds its maximum size");
             let sent = bytes.len() as u64;
             let chunk = RaftRequest::SnapshotChunk { transfer, number: chunks, bytes };
-            let asked = (peers.next_id(), chunk);
             self.expect_taken(
-                self.ask_on(asked, wait, knob::transfer_silence_max(), |_| ()).await?,
+                self.ask_on(peers.next_id(), chunk, wait, knob::transfer_silence_max(), |_| ())
+                    .await?,
             )?;
             sending.note(|transfer| transfer.status.sent_bytes += sent);
             chunks += 1;
         }
         // Release the pinned state of the store.
         drop(open);
-        let end = (peers.next_id(), RaftRequest::SnapshotEnd { transfer, chunks });
+        let id = peers.next_id();
+        let end = RaftRequest::SnapshotEnd { transfer, chunks };
         sending.note(|transfer| transfer.status.left_bytes = Some(transfer.status.sent_bytes));
         let progress = |left| sending.note(|transfer| transfer.status.left_bytes = Some(left));
-        match self.ask_on(end, wait, knob::transfer_silence_max(), progress).await? {
+        match self.ask_on(id, end, wait, knob::transfer_silence_max(), progress).await? {
             RaftReply::SnapshotInstalled(ballot) => {
                 let now = peers.step.now().mono;
                 sending.note(|transfer| transfer.following = Some(now));
@@ -148,12 +156,12 @@ impl Client {
     /// reply for `silence_max`.
     async fn ask_on(
         &self,
-        asked: (RequestId, RaftRequest),
+        id: RequestId,
+        request: RaftRequest,
         wait: Duration,
         silence_max: Duration,
         progress: impl Fn(u64),
     ) -> Sent<RaftReply> {
-        let (id, request) = asked;
         let peers = &self.peers;
         let mut heard = peers.step.now().mono;
         let mut pause = wait;

@@ -21,6 +21,15 @@ const TICKS: usize = 7;
 /// So many ticks without a sync repeat the duration of the last one. A slow node starts few syncs, and would seem fast.
 const REPEATED_TICKS: u32 = 3;
 
+/// Limits for the used part of a disk, in percent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Watermarks {
+    /// The node warns above this limit.
+    pub low: u8,
+    /// The node refuses new rows above this limit.
+    pub full: u8,
+}
+
 /// The file system of the data directory, in bytes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DiskSpace {
@@ -65,9 +74,9 @@ impl DiskSpace {
         self.total / 100 * u64::from(100_u8.saturating_sub(percent))
     }
 
-    /// The level for two watermarks in percent.
-    pub fn level(self, watermarks: (u8, u8)) -> SpaceLevel {
-        let (low, full) = watermarks;
+    /// Returns the level that the used space has reached.
+    pub fn level(self, watermarks: Watermarks) -> SpaceLevel {
+        let Watermarks { low, full } = watermarks;
         match self.available {
             free if free < self.needed(full) / 4 => SpaceLevel::Exhausted,
             free if free < self.needed(full) => SpaceLevel::Full,
@@ -220,7 +229,8 @@ mod tests {
     #[test]
     fn watermarks_are_bounded_in_bytes() {
         let level = |total: u64, free: u64| {
-            DiskSpace { total: total << 20, available: free << 20 }.level((85, 92))
+            DiskSpace { total: total << 20, available: free << 20 }
+                .level(Watermarks { low: 85, full: 92 })
         };
         let levels = [1_501, 1_499, 799, 199].map(|free| level(10_000, free));
         assert_eq!(

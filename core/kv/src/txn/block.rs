@@ -141,12 +141,12 @@ impl Transaction {
     async fn ask_shards(
         &self,
         index_ref: IndexRef,
-        part: (&Span, HashRange),
+        span: &Span,
+        hashes: HashRange,
         rows_max: usize,
         command: CommandNumber,
         request: &dyn Fn(ScanBody) -> RequestBody,
     ) -> Result<Vec<((ShardId, HashRange), ShardResponse)>, TxnError> {
-        let (span, hashes) = part;
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let mut shards = self.shard_hashes(index_ref);
         shards.retain(|(_, shard_hashes)| shard_hashes.overlaps(hashes));
@@ -188,7 +188,7 @@ impl Transaction {
             });
         }
         for ((shard, hashes), response) in rerouted(async || {
-            self.ask_shards(index_ref, (span, hashes), 0, command, &RequestBody::WriteTimes).await
+            self.ask_shards(index_ref, span, hashes, 0, command, &RequestBody::WriteTimes).await
         })
         .await?
         {
@@ -207,12 +207,13 @@ impl Transaction {
     pub async fn written_keys(
         &self,
         index_ref: IndexRef,
-        part: (&Span, HashRange),
+        span: &Span,
+        hashes: HashRange,
         command: CommandNumber,
     ) -> Result<WrittenKeys, TxnError> {
         let mut all = WrittenKeys::default();
         for (_, response) in rerouted(async || {
-            self.ask_shards(index_ref, part, 0, command, &RequestBody::WrittenKeys).await
+            self.ask_shards(index_ref, span, hashes, 0, command, &RequestBody::WrittenKeys).await
         })
         .await?
         {
@@ -238,7 +239,7 @@ impl Transaction {
         let at = self.read_point(command).await?.at;
         let request = |body| RequestBody::WrittenSince(Box::new((body, since)));
         let ask =
-            async || self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, &request).await;
+            async || self.ask_shards(index_ref, span, HashRange::ALL, 0, command, &request).await;
         for ((shard, _), response) in rerouted(ask).await? {
             let ShardResponse::WrittenKeys(from, keys) = response else {
                 return Err(unexpected(&response));
@@ -303,8 +304,7 @@ impl Transaction {
 
         // Read a part from each shard. The block ends where the first shard has stopped.
         for (_, response) in rerouted(async || {
-            self.ask_shards(index_ref, (&span, hashes), rows_max, command, &RequestBody::Block)
-                .await
+            self.ask_shards(index_ref, &span, hashes, rows_max, command, &RequestBody::Block).await
         })
         .await?
         {

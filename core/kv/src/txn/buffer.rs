@@ -97,8 +97,7 @@ impl Share {
     }
 
     /// Returns the writes for a child of the shard.
-    pub(super) fn part_for(&self, child: (ShardId, HashRange)) -> Self {
-        let (shard, hashes) = child;
+    pub(super) fn part_for(&self, shard: ShardId, hashes: HashRange) -> Self {
         let all = self.writes.iter().cloned().zip(self.tags.iter().copied());
         let (writes, tags) = all.filter(|(write, _)| hashes.contains(write.hash)).unzip();
         Self { shard, writes, tags }

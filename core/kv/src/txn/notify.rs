@@ -294,10 +294,10 @@ impl Notifier {
     pub async fn publish(
         &self,
         reservation: Reservation,
-        origin: (u32, u32),
+        database: u32,
+        process: u32,
         notifications: Vec<Notification>,
     ) -> bool {
-        let (database, process) = origin;
         let Reservation { txn, at, .. } = reservation;
         let batch = NotificationBatch { txn, at, database, process, notifications };
         let body = RequestBody::PublishNotifications(batch.clone());

@@ -68,8 +68,8 @@ impl OracleClient {
         };
         if let (Some(sender), Some(me)) = (begin, self.me.upgrade()) {
             let request = Box::pin(me.clone().request_many(1, at_least));
-            let first = (vec![(at_least, sender)], request);
-            self.router.clock().spawn_detached(me.serve_waiting(first));
+            let batch = vec![(at_least, sender)];
+            self.router.clock().spawn_detached(me.serve_waiting(batch, request));
         }
         match self.router.clock().timeout_at(deadline, answer).await {
             Ok(Ok(granted)) => granted,
@@ -125,9 +125,9 @@ impl OracleClient {
     /// Waits for the response to a first request, then sends further requests until no caller waits.
     async fn serve_waiting(
         self: Rc<Self>,
-        first: (Waiting, Pin<Box<impl Future<Output = Granted>>>),
+        mut batch: Waiting,
+        request: Pin<Box<impl Future<Output = Granted>>>,
     ) {
-        let (mut batch, request) = first;
         let mut granted = request.await;
         loop {
             for (number, (_, sender)) in (0u64..).zip(batch) {

@@ -107,9 +107,9 @@ impl TxnSource {
         router: Rc<Router>,
         oracle: Rc<OracleClient>,
         config: TxnConfig,
-        links: (Rc<CellLinks>, Arc<NodeTransactions>),
+        cells: Rc<CellLinks>,
+        common: Arc<NodeTransactions>,
     ) -> Rc<Self> {
-        let (cells, common) = links;
         let incarnation = Cell::new(incarnation);
         let source = Rc::new_cyclic(|me| Self {
             node,

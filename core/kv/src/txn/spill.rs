@@ -96,7 +96,7 @@ impl Transaction {
                 Err(TxnError::Retired) => rest.extend(
                     self.descendants(share.shard)?
                         .into_iter()
-                        .map(|child| (share.part_for(child), Some(at))),
+                        .map(|(shard, hashes)| (share.part_for(shard, hashes), Some(at))),
                 ),
                 Err(error) => return Err(error),
             }

@@ -127,12 +127,13 @@ impl Transaction {
     /// As [`Self::get`].
     pub async fn get_one(
         &self,
-        place: (IndexRef, Route, &Key),
+        index_ref: IndexRef,
+        route: Route,
+        key: &Key,
         lock: LockMode,
         wait: LockWait,
         command: CommandNumber,
     ) -> Result<Option<Found>, TxnError> {
-        let (index_ref, route, key) = place;
         let found = match lock {
             LockMode::None => self.try_get(index_ref, route, key, command).map(Ok),
             _ => self.try_lock(index_ref, route, key, lock, command), // a lock of any strength

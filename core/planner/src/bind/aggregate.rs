@@ -284,7 +284,9 @@ impl Binder<'_> {
         // Compute each GROUPING call from the number of the grouping set, which follows the keys and aggregates.
         let number = grouping.keys.len() + aggregates.len();
         let groupings = std::mem::take(&mut level.groupings);
-        let groupings = groupings.iter().map(|call| grouping_value(call, &grouping, number));
+        let groupings = groupings
+            .iter()
+            .map(|(args, position)| grouping_value(args, *position, &grouping, number));
         let groupings = groupings.collect::<Result<Vec<_>, _>>()?;
         let keys = &grouping.keys;
 

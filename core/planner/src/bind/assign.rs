@@ -142,10 +142,9 @@ impl Binder<'_> {
         self.require_column(table, ordinal, Some(place), privilege::SELECT);
         let mut whole = changed(Expr::Column(self.target.first + ordinal), &column.ty);
         for change in changes {
-            let target = (&change.column, change.subscripts.as_slice());
-            check_not_default(target, &change.value)?;
+            check_not_default(&change.column, &change.subscripts, &change.value)?;
             let value = self.assigned(&change.value, row)?;
-            self.assign_part(&mut whole, column, target, value)?;
+            self.assign_part(&mut whole, column, &change.column, &change.subscripts, value)?;
         }
         Ok(whole)
     }

@@ -17,11 +17,10 @@ impl Binder<'_> {
         &mut self,
         whole: &mut Expr,
         column: &ColumnDescriptor,
-        target: (&Name, &[ColumnPart]),
+        name: &Name,
+        parts: &[ColumnPart],
         value: Typed,
     ) -> Result<(), SqlError> {
-        let (name, parts) = target;
-
         // Follow the subscripts and fields to the type of the assigned part.
         let mut ty = column.ty.clone();
         let mut path = Vec::new();
@@ -122,10 +121,10 @@ pub(super) fn changed(old: Expr, ty: &DataType) -> Expr {
 
 /// Fails with 0A000 if a part gets the value DEFAULT.
 pub(super) fn check_not_default(
-    target: (&Name, &[ColumnPart]),
+    name: &Name,
+    parts: &[ColumnPart],
     value: &ast::Expr,
 ) -> Result<(), SqlError> {
-    let (name, parts) = target;
     let message = match (parts.first(), &value.kind) {
         (Some(ColumnPart::Field(_)), ExprKind::Default) => "cannot set a subfield to DEFAULT",
         (Some(_), ExprKind::Default) => "cannot set an array element to DEFAULT",
@@ -137,9 +136,9 @@ pub(super) fn check_not_default(
 /// Returns the type of a part of a column.
 pub(super) fn part_type(
     ty: &DataType,
-    target: (&Name, &[ColumnPart]),
+    name: &Name,
+    parts: &[ColumnPart],
 ) -> Result<DataType, SqlError> {
-    let (name, parts) = target;
     steps(parts).try_fold(ty.clone(), |ty, step| inner_type(&ty, step, name))
 }
 

@@ -401,11 +401,12 @@ impl<'a> Binder<'a> {
     /// Binds one of the comparisons of IN or BETWEEN. A definition records its operator under its number, to show it.
     pub(super) fn numbered_comparison(
         &mut self,
-        comparison: (usize, &str, CompareOp),
+        number: usize,
+        op: &str,
+        compare: CompareOp,
         [left, right]: [Typed; 2],
         position: u32,
     ) -> Result<Expr, SqlError> {
-        let (number, op, compare) = comparison;
         let operands = [&left, &right];
         if matches!(self.resolver, NameResolver::New { .. })
             && self.has_operators()
@@ -495,12 +496,12 @@ impl<'a> Binder<'a> {
     /// Applies a cast that [`Self::cast_for`] has returned.
     pub(super) fn defined_cast(
         &mut self,
-        found: (&Rc<RoutineDescriptor>, ObjectName),
+        cast: &Rc<RoutineDescriptor>,
+        key: ObjectName,
         value: Typed,
         to: &DataType,
         context: CastContext,
     ) -> Result<Typed, SqlError> {
-        let (cast, key) = found;
         self.record_routine(&key, cast.oid);
         let position = value.position;
         let value = match cast.form {

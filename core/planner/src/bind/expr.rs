@@ -163,15 +163,16 @@ impl Binder<'_> {
                     let index = column.index;
                     let ty = column.type_in_row().clone();
                     let cast = column.cast_from.is_some().then(|| Box::new(column.clone()));
-                    let number = (column.table_oid, column.attnum);
+                    let table_oid = column.table_oid;
+                    let attnum = column.attnum;
                     let rules = column.rules;
                     self.respell(names, || {
                         self.present_name(column, depth)
                             .filter(|_| 2 < names.len() || self.sees_target())
                     });
                     let collation = column.collation.clone();
-                    self.note_column(number);
-                    self.record_column(names, depth, Some(number.1));
+                    self.note_column(table_oid, attnum);
+                    self.record_column(names, depth, Some(attnum));
                     let mut value = self.found(depth, index, ty, position);
                     if let Some(cast_column) = cast {
                         value = Typed::new(cast_column.value(value.expr), cast_column.ty, position);
@@ -339,8 +340,8 @@ impl Binder<'_> {
         }
 
         // Try a user-defined cast first. Without a built-in cast, a row may still convert to its parent's row type.
-        if let Some(cast) = self.cast_for(&from, &to, CastContext::Explicit) {
-            return self.defined_cast(cast, value, &to, CastContext::Explicit);
+        if let Some((cast, key)) = self.cast_for(&from, &to, CastContext::Explicit) {
+            return self.defined_cast(cast, key, value, &to, CastContext::Explicit);
         }
         if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit)
             && !self.is_former_row(&value, &to)

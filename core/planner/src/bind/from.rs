@@ -263,8 +263,8 @@ impl Binder<'_> {
             // Find the column on both sides, and join on their equality.
             let l = find_shared(left, name, "left")?;
             let r = find_shared(right, name, "right")?;
-            self.note_column((l.table_oid, l.attnum));
-            self.note_column((r.table_oid, r.attnum));
+            self.note_column(l.table_oid, l.attnum);
+            self.note_column(r.table_oid, r.attnum);
             let typed = |column: &ScopeColumn| {
                 let value = column.value(Expr::Column(column.index));
                 Typed::new(value, column.ty.clone(), name.position)

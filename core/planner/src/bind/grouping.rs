@@ -273,17 +273,17 @@ fn add(set: &mut Vec<usize>, at: usize) {
 /// Returns the value of GROUPING over the result of a grouping: a bit for each argument, which is 1 if the grouping set
 /// of the row does not contain it. `number` is the column with the number of the set.
 pub(super) fn grouping_value(
-    call: &(Vec<Expr>, u32),
+    args: &[Expr],
+    position: u32,
     keys: &GroupKeys,
     number: usize,
 ) -> Result<Expr, SqlError> {
-    let (args, position) = call;
     let mut places = Vec::with_capacity(args.len());
     for arg in args {
         let Some(at) = keys.keys.iter().position(|key| key == arg) else {
             let message =
                 "arguments to GROUPING must be grouping expressions of the associated query level";
-            return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(*position));
+            return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(position));
         };
         places.push(at);
     }

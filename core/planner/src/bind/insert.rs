@@ -90,15 +90,16 @@ impl Binder<'_> {
             let mut whole = defaults.clone();
             for (at, (value, ordinal)) in row.iter().zip(ordinals.iter()).enumerate() {
                 self.require_column(table, *ordinal, Some(targets[at]), privilege::INSERT);
-                if let Some(target) = part_at(insert, at) {
-                    check_not_default(target, value)?;
+                if let Some((name, parts)) = part_at(insert, at) {
+                    check_not_default(name, parts, value)?;
                     takes_value(&table.columns[*ordinal], None)?;
                     self.within(Clause::Values, |binder| {
                         let value = binder.expr(value)?;
                         binder.assign_part(
                             &mut whole[*ordinal],
                             &table.columns[*ordinal],
-                            target,
+                            name,
+                            parts,
                             value,
                         )
                     })?;
@@ -141,8 +142,8 @@ impl Binder<'_> {
             })
             .collect();
         for (at, ty) in types.iter_mut().enumerate() {
-            if let Some(target) = part_at(insert, at) {
-                *ty = part_type(ty, target)?;
+            if let Some((name, parts)) = part_at(insert, at) {
+                *ty = part_type(ty, name, parts)?;
             }
         }
         if types.contains(&DataType::Interval) {
@@ -162,10 +163,10 @@ impl Binder<'_> {
             let column = &table.columns[*ordinal];
             self.require_column(table, *ordinal, Some(targets[index]), privilege::INSERT);
             let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
-            if let Some(target) = part_at(insert, index) {
+            if let Some((name, parts)) = part_at(insert, index) {
                 takes_value(column, None)?;
                 self.within(Clause::Values, |binder| {
-                    binder.assign_part(&mut exprs[*ordinal], column, target, value)
+                    binder.assign_part(&mut exprs[*ordinal], column, name, parts, value)
                 })?;
             } else if takes_value(column, insert.overriding)? {
                 exprs[*ordinal] = self.assign_column(value, column)?;

@@ -118,16 +118,28 @@ impl Binder<'_> {
                 && [("<", &low), (">=", &low), (">", &high), ("<=", &high)]
                     .into_iter()
                     .any(|(op, bound)| self.implies_operator(op, [&value, bound], position));
-            let [one, other] = match is_outside {
-                true => [(first, "<", CompareOp::Lt), (first + 1, ">", CompareOp::Gt)],
-                false => [(first, ">=", CompareOp::Ge), (first + 1, "<=", CompareOp::Le)],
+            let [(low_op, low_compare), (high_op, high_compare)] = match is_outside {
+                true => [("<", CompareOp::Lt), (">", CompareOp::Gt)],
+                false => [(">=", CompareOp::Ge), ("<=", CompareOp::Le)],
             };
             let symbols = if negated { ["<", ">"] } else { [">=", "<="] };
             self.trace_comparison((position, Some(first)), symbols[0], [&value.ty, &low.ty]);
             self.trace_comparison((position, Some(first + 1)), symbols[1], [&value.ty, &high.ty]);
             let both = vec![
-                self.numbered_comparison(one, [value.clone(), low], position)?,
-                self.numbered_comparison(other, [value, high], position)?,
+                self.numbered_comparison(
+                    first,
+                    low_op,
+                    low_compare,
+                    [value.clone(), low],
+                    position,
+                )?,
+                self.numbered_comparison(
+                    first + 1,
+                    high_op,
+                    high_compare,
+                    [value, high],
+                    position,
+                )?,
             ];
             Ok::<_, SqlError>(if is_outside {
                 Expr::Not(Box::new(Expr::Or(both)))
@@ -248,9 +260,11 @@ impl Binder<'_> {
             // A user-defined `<>` need not be the opposite of `=`.
             let differs =
                 negated && (is_defined || self.implies_operator("=", [&operand, &item], position));
-            let how = if differs { (at, op, CompareOp::Ne) } else { (at, "=", CompareOp::Eq) };
+            let (symbol, compare) =
+                if differs { (op, CompareOp::Ne) } else { ("=", CompareOp::Eq) };
             self.trace_comparison((position, Some(at)), op, [&operand.ty, &item.ty]);
-            let test = self.numbered_comparison(how, [operand.clone(), item], position)?;
+            let test =
+                self.numbered_comparison(at, symbol, compare, [operand.clone(), item], position)?;
             tests.push(if differs { Expr::Not(Box::new(test)) } else { test });
         }
         let any = Expr::Or(tests);

@@ -252,9 +252,7 @@ impl Binder<'_> {
             }
             named => {
                 columns.retain(|column| !column.name.is_empty());
-                columns
-                    .iter()
-                    .for_each(|column| self.note_column((column.table_oid, column.attnum)));
+                columns.iter().for_each(|column| self.note_column(column.table_oid, column.attnum));
                 let fields = Vec::from_iter(
                     columns.iter().map(|column| (column.name.clone(), column.ty.clone())),
                 );

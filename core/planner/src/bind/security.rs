@@ -80,7 +80,7 @@ impl Binder<'_> {
         let commands = privilege::SELECT | if is_locked { privilege::UPDATE } else { 0 };
         privilege::each(commands)
             .for_each(|(bit, ..)| self.require(relation.oid(), Operation::AnyColumn(bit)));
-        self.policies((relation.oid(), self.view_owner()), commands, 0).map(joined)
+        self.policies(relation.oid(), self.view_owner(), commands, 0).map(joined)
     }
 
     /// Requires a privilege on the target, and on the relations below it if it is a view. Returns the table with the
@@ -144,10 +144,10 @@ impl Binder<'_> {
         command: Rights,
         reads: bool,
     ) -> Result<Conditions, SqlError> {
-        let target = self.require_target(command);
+        let (target, role) = self.require_target(command);
         let visible = if reads { privilege::SELECT } else { 0 };
         if command != privilege::DELETE {
-            for (policy, condition) in self.policies(target, visible | command, command)? {
+            for (policy, condition) in self.policies(target, role, visible | command, command)? {
                 let table = table.oid;
                 let is_new = true;
                 let is_matched = false;
@@ -164,7 +164,7 @@ impl Binder<'_> {
         if command == privilege::INSERT {
             Ok(Vec::new())
         } else {
-            self.policies(target, visible | command, 0)
+            self.policies(target, role, visible | command, 0)
         }
     }
 
@@ -194,12 +194,11 @@ impl Binder<'_> {
     /// CHECK.
     fn policies(
         &mut self,
-        target: (u32, Option<u32>),
+        table: u32,
+        role: Option<u32>,
         commands: Rights,
         checked: Rights,
     ) -> Result<Conditions, SqlError> {
-        let (table, role) = target;
-
         // Policies apply only in a statement, to a table with row security, and to a role that is not exempt.
         let Some(CatalogScope { catalog, database, .. }) =
             self.names.scope().filter(|_| self.is_statement && !self.views.is_shallow)

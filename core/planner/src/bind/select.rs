@@ -179,7 +179,7 @@ impl Binder<'_> {
                         if column.origin == ColumnOrigin::Appended || column.name.is_empty() {
                             continue;
                         }
-                        self.note_column((column.table_oid, column.attnum));
+                        self.note_column(column.table_oid, column.attnum);
                         out.fields.push(column_field(&column));
                         let index = column.index;
                         let level = self.level();

@@ -257,7 +257,7 @@ impl Binder<'_> {
                         == (table.oid, &first.table, attnum)
                 })?
                 .clone();
-            self.note_column((table.oid, attnum));
+            self.note_column(table.oid, attnum);
             args[at] = self.found(depth, key_column.index, key_column.ty, position).expr;
         }
         args.insert(0, oid);

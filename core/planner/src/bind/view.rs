@@ -402,8 +402,7 @@ impl Binder<'_> {
     }
 
     /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.
-    pub(super) fn note_column(&mut self, column: (u32, i16)) {
-        let (table, number) = column;
+    pub(super) fn note_column(&mut self, table: u32, number: i16) {
         self.trace_column(table, number);
         if number != 0 {
             self.require(table, Operation::Column(privilege::SELECT, number));

@@ -67,8 +67,7 @@ pub struct TableStatistics {
 }
 
 /// Identifies an expression of an index among the columns of statistics.
-pub fn expression_id(expression: &(StoredSql, DataType)) -> (u16, u32) {
-    let (stored, ty) = expression;
+pub fn expression_id(stored: &StoredSql, ty: &DataType) -> (u16, u32) {
     let seed = stored.columns().fold(ty.oid(), |all, id| all.rotate_left(11) ^ u32::from(id));
     (u16::MAX, stable_hash(stored.text.as_bytes()) as u32 ^ seed)
 }

@@ -25,8 +25,7 @@ impl<'a> CatalogScope<'a> {
     }
 
     /// Whether a name refers to a built-in object.
-    pub fn is_built_in(self, name: &ObjectName, built_in: (u32, &str)) -> bool {
-        let (oid, built_in_name) = built_in;
+    pub fn is_built_in(self, name: &ObjectName, oid: u32, built_in_name: &str) -> bool {
         name.name().text == built_in_name
             && self
                 .built_in_schema(oid)
@@ -40,7 +39,7 @@ impl<'a> CatalogScope<'a> {
     /// 42704 if there is none.
     pub fn search_object(self, ty: u32, name: &ObjectName) -> Result<u32, SqlError> {
         let built_in = built_in_objects(ty)
-            .find(|object| self.is_built_in(name, (object.0, &object.1)))
+            .find(|object| self.is_built_in(name, object.0, &object.1))
             .map(|object| object.0);
         built_in
             .or_else(|| Some(self.linguistic(kind_of(ty), name)?.oid))

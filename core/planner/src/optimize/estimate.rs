@@ -81,11 +81,10 @@ pub(super) fn table_estimate(
             .zip(&options.expressions)
         {
             if let Some(known) = statistics
-                && let Ok(at) = known
-                    .columns
-                    .binary_search_by_key(&expression_id(stored), |column_statistics| {
-                        column_statistics.column
-                    })
+                && let Ok(at) = known.columns.binary_search_by_key(
+                    &expression_id(&stored.0, &stored.1),
+                    |column_statistics| column_statistics.column,
+                )
                 && let Some(first) = bound.columns().into_iter().min()
             {
                 let expression_estimate = ColumnEstimate {

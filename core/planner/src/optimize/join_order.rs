@@ -287,13 +287,15 @@ impl<'a> JoinPlanner<'a> {
         let sources =
             conditions.iter().fold(0, |set, condition| set | self.graph.set_of(condition));
         let plan = || {
+            let (filters, needed) = self.own_part(at, Vec::new());
             parameterized::path(
                 &self.graph,
                 self.lowering,
                 &conditions,
                 left.set,
                 at,
-                self.own_part(at, Vec::new()),
+                filters,
+                needed,
             )
             .map(Rc::new)
         };

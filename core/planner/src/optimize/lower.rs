@@ -134,7 +134,7 @@ impl<'a> Lowering<'a> {
                 self.project(*input, exprs, conjuncts, &needed)
             }
             LogicalPlan::Join { kind, left, right, on, lateral } => {
-                self.join(kind, [*left, *right], (on, lateral), conjuncts, needed)
+                self.join(kind, [*left, *right], on, lateral, conjuncts, needed)
             }
             LogicalPlan::Apply { input, subqueries } => {
                 self.apply(*input, subqueries, conjuncts, needed)

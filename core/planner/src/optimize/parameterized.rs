@@ -75,9 +75,9 @@ pub(super) fn path(
     conditions: &[&Expr],
     left: RelationSet,
     at: usize,
-    part: (Vec<Expr>, Vec<bool>),
+    mut filters: Vec<Expr>,
+    needed: Vec<bool>,
 ) -> Option<ParameterizedPath> {
-    let (mut filters, needed) = part;
     let relation = &graph.relations[at];
     let mut lateral = Vec::new();
     let over_relation =

@@ -59,12 +59,11 @@ impl Lowering<'_> {
         self,
         kind: JoinType,
         [left, mut right]: [LogicalPlan; 2],
-        condition: (Option<Expr>, Vec<(usize, Expr)>),
+        on: Option<Expr>,
+        lateral: Vec<(usize, Expr)>,
         conjuncts: Vec<Expr>,
         mut read: Vec<bool>,
     ) -> PhysicalPlan {
-        let (on, lateral) = condition;
-
         // Assign each condition to an input, to the join, or to a filter above it.
         let left_width = left.width();
         let conditions = placed(kind, left_width, on, conjuncts);

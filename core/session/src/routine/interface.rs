@@ -38,11 +38,12 @@ impl Routines for Interpreter {
 
     fn call_maintenance<'a>(
         &self,
-        function: (Maintenance, &'a str),
+        function: Maintenance,
+        name: &'a str,
         argument: Datum,
         context: &'a ExecContext,
     ) -> Pending<'a, Datum> {
-        Box::pin(maintenance::call(function, argument, context))
+        Box::pin(maintenance::call(function, name, argument, context))
     }
 
     fn trigger_applies<'a>(

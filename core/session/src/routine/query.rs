@@ -180,7 +180,7 @@ impl CallFrame {
                         &planned_part(&parsed.statement),
                         &types,
                         facts,
-                        (&variables, &[], None, None),
+                        planned::RoutineNames::new(&variables, &[]),
                     )
                     .map(Rc::new)
                 };
@@ -265,7 +265,12 @@ impl CallFrame {
             &planned_part(statement),
             &types,
             facts,
-            (&variables, &rules, resolved.as_ref(), self.collation),
+            planned::RoutineNames {
+                variables: &variables,
+                rules: &rules,
+                resolved: resolved.as_ref(),
+                collation: self.collation,
+            },
         )?);
 
         // Cache the plan, unless it was made for particular values.

@@ -61,7 +61,7 @@ impl CallFrame {
         }
         if let Some(savepoint) = savepoint {
             if handler.is_some() {
-                open.roll_back_to(savepoint.0, &self.context.services).await?;
+                open.roll_back_to(savepoint.number, &self.context.services).await?;
                 open.catalog().await?;
             }
             open.release_inner_savepoint(savepoint);

@@ -54,10 +54,9 @@ impl BulkKeys {
         u32::try_from(at).unwrap_or(u32::MAX)
     }
 
-    /// Whether all these keys are above all earlier keys of the index, so that they need no check. `keys` are the
-    /// first and the last key of an ascending batch. If so, records the last one.
-    pub fn are_larger(&mut self, table: TableId, index: IndexId, keys: (&Key, &Key)) -> bool {
-        let (first, last) = keys;
+    /// Whether all these keys are above all earlier keys of the index, so that they need no check. The keys are an
+    /// ascending batch from `first` to `last`. If so, records the last one.
+    pub fn are_larger(&mut self, table: TableId, index: IndexId, first: &Key, last: &Key) -> bool {
         let larger = self.largest.get(&(table, index)).is_none_or(|largest| largest < first);
         if larger {
             self.largest.insert((table, index), last.clone());
@@ -160,10 +159,10 @@ mod tests {
         let mut keys = BulkKeys::default();
         let table = TableId(1);
         let index = IndexId(0);
-        assert!(keys.are_larger(table, index, (&key(3), &key(5))));
-        assert!(!keys.are_larger(table, index, (&key(5), &key(7))), "key 5 exists");
+        assert!(keys.are_larger(table, index, &key(3), &key(5)));
+        assert!(!keys.are_larger(table, index, &key(5), &key(7)), "key 5 exists");
         assert!(!keys.is_larger(table, index, &key(4)));
-        assert!(keys.are_larger(table, index, (&key(6), &key(7))));
-        assert!(keys.are_larger(table, IndexId(1), (&key(1), &key(1))), "another index");
+        assert!(keys.are_larger(table, index, &key(6), &key(7)));
+        assert!(keys.are_larger(table, IndexId(1), &key(1), &key(1)), "another index");
     }
 }

@@ -106,8 +106,7 @@ impl ColumnCache {
 
     /// Adds a block in the place of those that it overlaps. A scan displaces only what was last used before it. So a
     /// table that is larger than the cache keeps its first blocks.
-    pub fn insert(&mut self, key: (TableShape, u64), block: ColumnBlock, bytes_max: usize) {
-        let (table, scan) = key;
+    pub fn insert(&mut self, table: TableShape, scan: u64, block: ColumnBlock, bytes_max: usize) {
         let Some(cached_table) = self.tables.get_mut(&table) else { return };
         while let Some((start, old)) = cached_table
             .blocks

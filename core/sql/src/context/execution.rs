@@ -140,6 +140,13 @@ impl std::fmt::Debug for ExecContext {
     }
 }
 
+/// The settings of a statement at one time.
+pub struct StatementSettings {
+    /// The number of changes that the statement had made.
+    change_count: usize,
+    settings: SettingsView,
+}
+
 impl ExecContext {
     pub fn new(
         services: Rc<Services>,
@@ -256,15 +263,17 @@ impl ExecContext {
     }
 
     /// Returns the state of the settings, for [`Self::restore_settings`].
-    pub fn mark_settings(&self) -> (usize, SettingsView) {
-        (self.setting_changes.borrow().len(), self.settings())
+    pub fn mark_settings(&self) -> StatementSettings {
+        StatementSettings {
+            change_count: self.setting_changes.borrow().len(),
+            settings: self.settings(),
+        }
     }
 
     /// Undoes the changes of settings since a mark.
-    pub fn restore_settings(&self, saved: (usize, SettingsView)) {
-        let (changes, settings) = saved;
-        self.setting_changes.borrow_mut().truncate(changes);
-        self.settings.replace(settings);
+    pub fn restore_settings(&self, mark: StatementSettings) {
+        self.setting_changes.borrow_mut().truncate(mark.change_count);
+        self.settings.replace(mark.settings);
     }
 
     /// Whether the settings may differ from those of `facts`. A child has the present ones.

@@ -20,9 +20,9 @@ use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_planner::catalog::system_table::Descriptor;
 
-/// The work for one page, in rows.
+/// The work budget counts one page as this many rows.
 const PAGE_ROWS: usize = 4;
-/// The OIDs that a new object tries.
+/// How many OIDs are tried for a new object.
 const DRAWS_MAX: usize = 1_000;
 
 fn missing(id: LargeObjectId) -> SqlError {
@@ -50,7 +50,8 @@ pub async fn find(
     id.find(&context.open.txn, command).await?.ok_or_else(|| missing(id))
 }
 
-/// Fails with 42501 unless the current role has all these privileges. An earlier state also needs them in the present.
+/// Fails with 42501 unless the current role has all these privileges. A transaction that reads an earlier state needs them
+/// both then and now.
 pub(super) async fn authorize(
     id: LargeObjectId,
     rights: Rights,
@@ -102,6 +103,8 @@ pub(super) async fn read(
         ));
     }
     context.tick((count / PAGE_BYTES) as usize).await;
+
+    // Copy the stored pages to their places. Bytes that were never written are zeros.
     let mut bytes = vec![0; count as usize];
     let mut pages = id.pages(start, start + count);
     while let Some(batch) = pages.next(&context.open.txn, command).await? {
@@ -117,7 +120,9 @@ pub(super) async fn read(
     Ok(bytes)
 }
 
-/// Locks the row of an object, and returns its newest version. The transaction then reads the newest pages.
+/// Locks the row of an object, and returns it, or `None` if the object does not exist.
+///
+/// Under READ COMMITTED it fails with [`TxnError::Changed`] if a new snapshot still does not include the locked version.
 async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>, SqlError> {
     let open = &context.open;
     let keys = [(id.key(), id.hash())];
@@ -135,6 +140,8 @@ async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>,
     let is_newer = |stored_row: &Found| {
         !stored_row.is_own() && Some(open.txn.read_timestamp()) < stored_row.version
     };
+
+    // Another transaction may have changed or removed the object after the snapshot. Take a new one, so that the pages match the row.
     if found.as_ref().is_none_or(is_newer) {
         open.begin_statement(&context.services).await?;
         open.catalog().await?;
@@ -142,7 +149,7 @@ async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>,
     if found.as_ref().is_some_and(is_newer) { Err(TxnError::Changed.into()) } else { Ok(found) }
 }
 
-/// Creates an empty object for the current role. The OID 0 requests an unused one. Fails with 23505 if another one is used.
+/// Creates an empty object for the current role. With `oid` 0, it chooses an unused OID. Fails with 23505 if a given OID is in use.
 pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjectId, SqlError> {
     let txn = &context.open.txn;
     let services = &context.services;
@@ -151,8 +158,9 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
     // Lock the owner, so that it cannot be dropped before the commit. Then check that it still exists.
     if FIRST_USER_OID <= owner {
         txn.lock_object(owner, LockMode::KeyShared, context.facts.wait).await?;
-        let is_new = !txn.own_writes(&Span::point(context.facts.user.key())).is_empty();
-        if !is_new
+        // The committed catalog lacks a role that this transaction has created.
+        let is_own_role = !txn.own_writes(&Span::point(context.facts.user.key())).is_empty();
+        if !is_own_role
             && services
                 .catalog
                 .refresh(&services.source)
@@ -183,7 +191,7 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
             && Box::pin(lock(id, context)).await?.is_none()
         {
             let row = LargeObject { owner, ..LargeObject::default() }.encode();
-            txn.write(vec![id.write((OBJECTS, id.key()), WriteKind::InsertLocked(row), None)])
+            txn.write(vec![id.write(OBJECTS, id.key(), WriteKind::InsertLocked(row), None)])
                 .await?;
             return Ok(id);
         } else if oid != 0 {
@@ -210,7 +218,7 @@ impl<'a> LockedLargeObject<'a> {
         Ok(Self { id, object: LargeObject::decode(&found)?, seen: found.version, context })
     }
 
-    /// Locks an object of the current role. Fails with 42501 for another one, unless `is_trusted` is set.
+    /// Locks an object of the current role. Fails with 42501 if the role lacks the privileges of the owner, unless `is_trusted` is set.
     pub async fn owned(
         oid: u32,
         is_trusted: bool,
@@ -224,6 +232,7 @@ impl<'a> LockedLargeObject<'a> {
             true => Ok(()),
             false => Err(context.denied(format!("must be owner of large object {oid}"))),
         };
+        // The first check keeps other roles from taking the lock. The owner may change before the lock is granted.
         check(&find(id, CommandNumber::NEWEST, context).await?)?;
         let locked = Self::new(id, context).await?;
         check(&locked.object).map(|()| locked)
@@ -235,14 +244,14 @@ impl<'a> LockedLargeObject<'a> {
     }
 
     async fn write_row(&self, kind: WriteKind) -> Result<(), SqlError> {
-        let write = self.id.write((OBJECTS, self.id.key()), kind, self.seen);
+        let write = self.id.write(OBJECTS, self.id.key(), kind, self.seen);
         Ok(self.context.open.txn.write(vec![write]).await?)
     }
 
     async fn write_page(&self, key: Key, page: Bytes) -> Result<(), SqlError> {
         self.context.tick(PAGE_ROWS).await;
         let kind = if page.is_empty() { WriteKind::Delete } else { WriteKind::Put(page) };
-        Ok(self.context.open.txn.write(vec![self.id.write((PAGES, key), kind, None)]).await?)
+        Ok(self.context.open.txn.write(vec![self.id.write(PAGES, key, kind, None)]).await?)
     }
 
     /// Replaces the bytes from a position on. Fails with 22023 if they end beyond the maximum size.
@@ -260,6 +269,7 @@ impl<'a> LockedLargeObject<'a> {
             let (part, rest) = bytes.split_at(bytes.len().min((PAGE_BYTES - offset) as usize));
             let first = position - offset;
             let mut page = Vec::new();
+            // A page that is replaced only in part keeps its other bytes.
             if part.len() < PAGE_BYTES as usize && first < self.object.size {
                 page =
                     Box::pin(read(self.id, first, PAGE_BYTES, CommandNumber::NEWEST, self.context))
@@ -268,7 +278,8 @@ impl<'a> LockedLargeObject<'a> {
             page.resize(page.len().max(offset as usize + part.len()), 0);
             page[offset as usize..][..part.len()].copy_from_slice(part);
             self.write_page(self.id.page_key(first), page.into()).await?;
-            (position, bytes) = (position + part.len() as u64, rest);
+            position += part.len() as u64;
+            bytes = rest;
             self.object.size = self.object.size.max(position);
         }
         self.store().await
@@ -282,7 +293,7 @@ impl<'a> LockedLargeObject<'a> {
             for Found { key, row, .. } in batch {
                 let kept =
                     if key == last { row.len().min((size % PAGE_BYTES) as usize) } else { 0 };
-                // Copies do not keep the batch in memory.
+                // The key and the bytes are copied, because a slice would keep the whole batch in memory until the commit.
                 self.write_page(key.0.to_vec().into(), Bytes::copy_from_slice(&row[..kept]))
                     .await?;
             }
@@ -298,7 +309,7 @@ impl<'a> LockedLargeObject<'a> {
         let table = CommentDescriptor::TABLE;
         open.change_catalog()?;
         self.object.has_comment = !text.is_empty();
-        // A client can choose the OID of any other object. So the comment belongs to a part of the database.
+        // A large object can have the same OID as a table or another object. So its comment is stored under the OID of the database.
         let row = CommentDescriptor {
             class: CLASS,
             object: self.id.database,

@@ -47,7 +47,8 @@ pub trait Routines {
     /// Returns the result of a function for backups, checks or signals. Its name is for messages.
     fn call_maintenance<'a>(
         &self,
-        function: (Maintenance, &'a str),
+        function: Maintenance,
+        name: &'a str,
         argument: Datum,
         context: &'a ExecContext,
     ) -> Pending<'a, Datum>;

@@ -36,6 +36,7 @@ mod savepoint;
 mod tables;
 
 use authority::HeldAuthority;
+pub use savepoint::InnerSavepoint;
 use savepoint::SavedState;
 use smallvec::SmallVec;
 
@@ -109,9 +110,9 @@ impl OpenTransaction {
         services: &Services,
         modes: Modes,
         autocommit: bool,
-        earlier_attempts: (Vec<TableId>, u8),
+        refused: Vec<TableId>,
+        replays: u8,
     ) -> Self {
-        let (refused, replays) = earlier_attempts;
         let source = &services.source;
         if modes.allows_stale {
             // The session's next transaction is stale if the majority is lost.

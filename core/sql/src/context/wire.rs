@@ -70,10 +70,10 @@ impl<'a> Encoder<'a> {
     /// Creates an encoder. Without `formats`, all columns are text.
     pub fn new(
         formats: Option<&'a Formats>,
-        text: (Rc<Zone>, TextStyle),
+        zone: Rc<Zone>,
+        style: TextStyle,
         names: Option<&'a dyn OidNames>,
     ) -> Self {
-        let (zone, style) = text;
         Self { formats, zone, style, names }
     }
 

@@ -17,21 +17,19 @@ pub struct KeyValueLog {
     bytes: usize,
 }
 
-fn size(entry: &(Key, Row)) -> usize {
-    let (key, values) = entry;
+fn size(key: &Key, values: &[Datum]) -> usize {
     size_of::<(Key, Row)>() + key.0.len() + values.iter().map(Datum::size_bytes).sum::<usize>()
 }
 
 impl KeyValueLog {
     /// Records the values from which a key was made.
     pub fn add(&mut self, key: &Key, values: Row) {
-        let entry = (key.clone(), values);
-        self.bytes += size(&entry);
-        self.entries.push_back(entry);
+        self.bytes += size(key, &values);
+        self.entries.push_back((key.clone(), values));
         while BYTES_MAX < self.bytes
-            && let Some(oldest) = self.entries.pop_front()
+            && let Some((oldest_key, oldest_values)) = self.entries.pop_front()
         {
-            self.bytes -= size(&oldest);
+            self.bytes -= size(&oldest_key, &oldest_values);
         }
     }
 

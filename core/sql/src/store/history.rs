@@ -185,8 +185,7 @@ impl DatedRow {
     /// # Errors
     ///
     /// [`CodecError`] if it is too short.
-    pub fn decode(entry: (Bytes, Bytes), state: Option<Timestamp>) -> Result<Self, CodecError> {
-        let (key, value) = entry;
+    pub fn decode(key: Bytes, value: Bytes, state: Option<Timestamp>) -> Result<Self, CodecError> {
         if let Some(committed) = state {
             return Ok(Self { key, committed, stored: Timestamp::MAX, value });
         }

@@ -106,25 +106,24 @@ impl Definition {
     /// Decodes a row. Returns `None` for the system tables that define nothing, such as the values of sequences.
     pub(super) fn decode(table: TableId, row: &[u8]) -> Option<Result<Self, CodecError>> {
         fn of<D: Descriptor>(
-            stored: (TableId, &[u8]),
+            table: TableId,
+            row: &[u8],
             wrap: fn(D) -> Definition,
         ) -> Option<Result<Definition, CodecError>> {
-            let (table, row) = stored;
             (D::TABLE.index_ref().table == table).then(|| D::decode(row).map(wrap))
         }
-        let row = (table, row);
-        of(row, Self::Database)
-            .or_else(|| of(row, Self::Role))
-            .or_else(|| of(row, Self::Schema))
-            .or_else(|| of(row, Self::Extension))
-            .or_else(|| of(row, |descriptor| Self::Type(Box::new(descriptor))))
-            .or_else(|| of(row, |routine| Self::Routine(Box::new(routine))))
-            .or_else(|| of(row, |descriptor| Self::Table(Box::new(descriptor))))
-            .or_else(|| of(row, |view| Self::View(Box::new(view))))
-            .or_else(|| of(row, Self::Sequence))
-            .or_else(|| of(row, Self::Comment))
-            .or_else(|| of(row, Self::Setting))
-            .or_else(|| of(row, Self::AccessControl))
+        of(table, row, Self::Database)
+            .or_else(|| of(table, row, Self::Role))
+            .or_else(|| of(table, row, Self::Schema))
+            .or_else(|| of(table, row, Self::Extension))
+            .or_else(|| of(table, row, |descriptor| Self::Type(Box::new(descriptor))))
+            .or_else(|| of(table, row, |routine| Self::Routine(Box::new(routine))))
+            .or_else(|| of(table, row, |descriptor| Self::Table(Box::new(descriptor))))
+            .or_else(|| of(table, row, |view| Self::View(Box::new(view))))
+            .or_else(|| of(table, row, Self::Sequence))
+            .or_else(|| of(table, row, Self::Comment))
+            .or_else(|| of(table, row, Self::Setting))
+            .or_else(|| of(table, row, Self::AccessControl))
     }
 
     /// False for the row that marks a built-in schema as dropped.

@@ -99,19 +99,20 @@ impl LargeObjectId {
         txn: &Transaction,
         command: CommandNumber,
     ) -> Result<Option<LargeObject>, TxnError> {
-        let place = (OBJECTS, Route::Hash(self.hash()), &self.key());
-        let found = txn.get_one(place, LockMode::None, LockWait::No, command).await?;
+        let route = Route::Hash(self.hash());
+        let found =
+            txn.get_one(OBJECTS, route, &self.key(), LockMode::None, LockWait::No, command).await?;
         found.as_ref().map(LargeObject::decode).transpose()
     }
 
     /// Returns a write of the object's row or of one of its pages.
     pub fn write(
         self,
-        place: (IndexRef, Key),
+        index_ref: IndexRef,
+        key: Key,
         kind: WriteKind,
         seen: Option<Timestamp>,
     ) -> RowWrite {
-        let (index_ref, key) = place;
         RowWrite { index_ref, hash: self.hash(), key, kind, seen, tag: 0 }
     }
 

@@ -77,7 +77,7 @@ pub(in crate::node) fn start_transactions(shared: &Rc<Shared>, map: ShardMap) ->
         let router = Rc::new(router);
         let oracle = OracleClient::new(Rc::clone(&router));
         let source =
-            TxnSource::new(node, incarnation, router, oracle, config, (Rc::clone(cells), common));
+            TxnSource::new(node, incarnation, router, oracle, config, Rc::clone(cells), common);
         if let Some(inspector) = outbox.inspector.get() {
             source.inspector.get_or_init(|| Rc::clone(inspector));
         }

@@ -62,7 +62,7 @@ impl StateMachine for ShardMachine {
         let Some((at, order)) = scrub else { return self.write(entries) };
         let mut answers = self.write(&entries[..=at]);
         let hashes = self.machine.inherited_hashes().unwrap_or(HashRange::ALL);
-        self.scrubber.begin(&self.store, order, (self.machine.threshold(), hashes));
+        self.scrubber.begin(&self.store, order, self.machine.threshold(), hashes);
         answers.extend(self.write(&entries[at + 1..]));
         answers
     }

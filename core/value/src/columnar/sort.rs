@@ -22,20 +22,25 @@ pub struct SortColumn {
     pub nulls_first: bool,
 }
 
-type Position<'a> = (&'a [Arc<Vector>], usize);
-
 fn key_vectors(keys: &[SortColumn], batch: &ColumnBatch) -> Vec<Arc<Vector>> {
     keys.iter().map(|key| batch.vector(key.column)).collect()
 }
 
-fn row_order(keys: &[SortColumn], first: Position<'_>, second: Position<'_>) -> Ordering {
-    let (left, a) = first;
-    let (right, b) = second;
+fn row_order(
+    keys: &[SortColumn],
+    left: &[Arc<Vector>],
+    left_row: usize,
+    right: &[Arc<Vector>],
+    right_row: usize,
+) -> Ordering {
     for (key, (left, right)) in keys.iter().zip(left.iter().zip(right)) {
-        let order = left.compare(a, right, b);
+        let order = left.compare(left_row, right, right_row);
         if order.is_ne() {
-            let is_reversed =
-                if left.is_null(a) || right.is_null(b) { key.nulls_first } else { key.descending };
+            let is_reversed = if left.is_null(left_row) || right.is_null(right_row) {
+                key.nulls_first
+            } else {
+                key.descending
+            };
             return if is_reversed { order.reverse() } else { order };
         }
     }
@@ -68,7 +73,7 @@ pub fn sort_batch(batch: &ColumnBatch, keys: &[SortColumn], count: usize) -> Col
         .collect();
     let order = |a: &(i64, u32), b: &(i64, u32)| {
         a.0.cmp(&b.0).then_with(|| {
-            row_order(keys, (&vectors, a.1 as usize), (&vectors, b.1 as usize)).then(a.1.cmp(&b.1))
+            row_order(keys, &vectors, a.1 as usize, &vectors, b.1 as usize).then(a.1.cmp(&b.1))
         })
     };
     if count < rows.len() {
@@ -117,7 +122,7 @@ impl RunMerger {
 
     fn insert(&mut self, head: RunHead) {
         let at = self.heads.partition_point(|other| {
-            row_order(&self.keys, (&head.keys, head.row), (&other.keys, other.row))
+            row_order(&self.keys, &head.keys, head.row, &other.keys, other.row)
                 .then(head.run.cmp(&other.run))
                 .is_lt()
         });

@@ -139,6 +139,17 @@ struct Automaton {
     states: dfa::Cache,
 }
 
+/// The counters of an automaton's cache at one time.
+#[derive(Clone, Copy)]
+struct CacheMarks {
+    /// How often all states were dropped.
+    drops: usize,
+    /// The bytes of text read since the last drop.
+    read: usize,
+    /// The bytes of the states.
+    made: usize,
+}
+
 impl Automaton {
     fn new(program: NFA, config: dfa::Config) -> Result<Self, SqlError> {
         let dfa = dfa::Builder::new().configure(config).build_from_nfa(program);
@@ -148,8 +159,8 @@ impl Automaton {
     }
 
     /// Returns the units of work since `marks` was called, for bytes read and states created.
-    fn units_since(&self, marks: (usize, usize, usize), len: usize) -> u64 {
-        let (drops, read, made) = marks;
+    fn units_since(&self, marks: CacheMarks, len: usize) -> u64 {
+        let CacheMarks { drops, read, made } = marks;
         let dropped = self.states.clear_count() - drops;
         // The counters start again at 0 when states are dropped.
         let (read, made) = if dropped == 0 {
@@ -160,9 +171,13 @@ impl Automaton {
         (read / READ_BYTES_PER_UNIT + made / STATE_BYTES_PER_UNIT) as u64
     }
 
-    fn marks(&self) -> (usize, usize, usize) {
+    fn marks(&self) -> CacheMarks {
         let states = &self.states;
-        (states.clear_count(), states.search_total_len(), states.memory_usage())
+        CacheMarks {
+            drops: states.clear_count(),
+            read: states.search_total_len(),
+            made: states.memory_usage(),
+        }
     }
 }
 
@@ -331,7 +346,11 @@ impl Search<'_> {
     /// Returns the end of the first match, or `None` if there is no match.
     fn end(&mut self, input: &Input<'_>) -> Result<Option<usize>, SqlError> {
         let Automaton { dfa, states } = &mut self.expression.forward;
-        let marks = (states.clear_count(), states.search_total_len(), states.memory_usage());
+        let marks = CacheMarks {
+            drops: states.clear_count(),
+            read: states.search_total_len(),
+            made: states.memory_usage(),
+        };
         let found = dfa.try_search_fwd(states, input);
         let units = self.expression.forward.units_since(marks, input.get_span().len());
         self.budget.spend(units)?;

@@ -84,10 +84,9 @@ impl ContinuousClient {
             (self.expected, self.is_last) = (Some((at, rows)), *self.setting.healed.borrow());
             return Ok(());
         }
-        self.stored
-            .extend(rows.into_iter().map(|row| {
-                DatedRow::decode(row, is_full.then_some(at)).expect("the row is valid")
-            }));
+        self.stored.extend(rows.into_iter().map(|(key, value)| {
+            DatedRow::decode(key, value, is_full.then_some(at)).expect("the row is valid")
+        }));
         self.reached = Some(at);
         let Some((at, expected)) = self.expected.take() else { return Ok(()) };
         let mut state =

@@ -117,11 +117,12 @@ pub fn schema() -> Vec<String> {
 
 /// Returns the queries that must return no rows.
 pub fn audits() -> Vec<String> {
-    EQUAL.iter().map(audit).collect()
+    (0..EQUAL.len()).map(audit).collect()
 }
 
-fn audit(pair: &(&str, &str, &str)) -> String {
-    let (name, a, b) = pair;
+/// Returns the statement that compares the pair of queries at a position of [`EQUAL`].
+fn audit(at: usize) -> String {
+    let (name, a, b) = EQUAL[at];
     format!("SELECT '{name}', * FROM (({a} EXCEPT ALL {b}) UNION ALL ({b} EXCEPT ALL {a})) d")
 }
 
@@ -241,7 +242,7 @@ impl RoutinesClient {
                 "UPDATE cards SET body = '{{\"n\": {}}}' WHERE tags @> '{{2}}'",
                 rng.below(2)
             ),
-            110..116 => audit(&EQUAL[rng.below(5) as usize]),
+            110..116 => audit(rng.below(5) as usize),
             0 => define_pay(rng.between(1, 3)),
             1 if self.id.is_multiple_of(2) => {
                 "REFRESH MATERIALIZED VIEW CONCURRENTLY old_purses".to_owned()
@@ -249,7 +250,7 @@ impl RoutinesClient {
             1 => "REFRESH MATERIALIZED VIEW old_purses".to_owned(),
             2..6 => TURN.to_owned(),
             6..9 => READ_DIALS.to_owned(),
-            9..20 => audit(&EQUAL[rng.below(EQUAL.len() as u64) as usize]),
+            9..20 => audit(rng.below(EQUAL.len() as u64) as usize),
             20..45 => self.transfer(rng),
             45..70 => self.booking(rng),
             _ => self.membership(rng),

@@ -197,8 +197,9 @@ impl World {
             hosts.push(Host { group, store, replica });
         }
         let config = TxnConfig::default();
-        let cells = (CellLinks::new(Default::default(), 1, sim.clock()), Default::default());
-        let source = TxnSource::new(NODE, Incarnation(1), router, oracle, config, cells);
+        let cells = CellLinks::new(Default::default(), 1, sim.clock());
+        let source =
+            TxnSource::new(NODE, Incarnation(1), router, oracle, config, cells, Default::default());
         *calls.source.borrow_mut() = Rc::downgrade(&source);
         Self { sim, hosts, source, calls }
     }

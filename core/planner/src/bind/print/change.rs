@@ -169,7 +169,7 @@ impl QueryPrinter<'_, '_> {
                 }
             }
             out += &self.brackets(&brackets, &to.ty, indent)?;
-            to = of_type(&part_type(&to.ty, (name, step))?);
+            to = of_type(&part_type(&to.ty, name, step)?);
         }
         Ok((out, to))
     }

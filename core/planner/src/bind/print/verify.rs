@@ -32,12 +32,12 @@ pub struct PrintedExpression {
 /// Returns a stored expression, or `None` if it has a part that cannot be printed. With `pretty` it has only the
 /// necessary parentheses.
 pub fn printed_expression(
-    expression: (&StoredSql, StoredKind<'_>),
+    stored: &StoredSql,
+    kind: StoredKind<'_>,
     pretty: bool,
     spelling: Spelling<'_>,
     definer: Definer<'_>,
 ) -> Option<PrintedExpression> {
-    let (stored, kind) = expression;
     let printed = budget::bounded(|| {
         let node = parse_expression(&stored.text)?;
         let mut binder = Binder::for_printing(definer.names);

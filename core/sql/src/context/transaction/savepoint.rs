@@ -39,6 +39,15 @@ pub(super) struct SavedState {
     routines: RoutineSavepoint,
 }
 
+/// A savepoint within a statement.
+#[derive(Clone, Copy, Debug)]
+pub struct InnerSavepoint {
+    /// Its number in the transaction.
+    pub number: usize,
+    /// The number of saved states before it was set.
+    states_before: usize,
+}
+
 impl OpenTransaction {
     /// Sets a savepoint. The others are addressed by their positions, from 0.
     ///
@@ -62,22 +71,21 @@ impl OpenTransaction {
         self.txn.set_savepoint();
     }
 
-    /// Sets a savepoint within a statement, which may have one that only covers writes. Returns its number, and the
-    /// argument for [`Self::release_inner_savepoint`].
-    pub fn set_inner_savepoint(&self) -> (usize, usize) {
+    /// Sets a savepoint within a statement, which may have one that only covers writes.
+    pub fn set_inner_savepoint(&self) -> InnerSavepoint {
         let number = self.txn.savepoint_count();
         let before = self.savepoints.borrow().len();
         self.set_savepoint();
         let mut savepoints = self.savepoints.borrow_mut();
         let state = Rc::clone(&savepoints[before]);
         savepoints.resize(number + 1, state);
-        (number, before)
+        InnerSavepoint { number, states_before: before }
     }
 
-    pub fn release_inner_savepoint(&self, savepoint: (usize, usize)) {
-        let (number, before) = savepoint;
-        self.release_savepoint(number);
-        self.savepoints.borrow_mut().truncate(before);
+    /// Removes a savepoint of [`Self::set_inner_savepoint`]. What was done since stays.
+    pub fn release_inner_savepoint(&self, savepoint: InnerSavepoint) {
+        self.release_savepoint(savepoint.number);
+        self.savepoints.borrow_mut().truncate(savepoint.states_before);
     }
 
     /// Removes a savepoint and the later ones. What was done since stays.

@@ -112,7 +112,8 @@ impl Fields {
                 if is_time { at == 0 && is_dated } else { fields.month.and(fields.day).is_none() };
             match form {
                 Form::Word if is_label(text) => {
-                    fields.labelled(text, rest.next().ok_or(DatetimeFault::Syntax)?.1)?
+                    let (_, (value_form, value)) = rest.next().ok_or(DatetimeFault::Syntax)?;
+                    fields.labelled(text, value_form, value)?
                 }
                 Form::Word => fields.word(text, moment)?,
                 Form::Signed(-1) if text == "infinity" => set(&mut fields.constant, i64::MIN)?,
@@ -122,7 +123,7 @@ impl Fields {
                 Form::Joined if text.starts_with(char::is_alphabetic) => {
                     fields.set_zone(Zone::parse(text).map_err(DatetimeFault::Zone)?)?
                 }
-                Form::Joined => fields.labelled("t", (form, text))?,
+                Form::Joined => fields.labelled("t", form, text)?,
                 Form::Number if takes_date && fields.date_parts() == 0 && text.contains('.') => {
                     fields.date(text)?
                 }
@@ -136,14 +137,14 @@ impl Fields {
         [self.year, self.month, self.day].iter().flatten().count()
     }
 
-    fn set_date(&mut self, date: (i64, i64, i64)) -> Result<(), DatetimeFault> {
-        let (year, month, day) = date;
+    fn set_date(&mut self, year: i64, month: i64, day: i64) -> Result<(), DatetimeFault> {
         set(&mut self.year, year).and(set(&mut self.month, month)).and(set(&mut self.day, day))
     }
 
     fn set_days(&mut self, days: i64) -> Result<(), DatetimeFault> {
         self.is_computed = true;
-        self.set_date(civil_from_days(days))
+        let (year, month, day) = civil_from_days(days);
+        self.set_date(year, month, day)
     }
 
     fn set_time(&mut self, parts: [i64; 4]) -> Result<(), DatetimeFault> {
@@ -181,7 +182,7 @@ impl Fields {
         }
         let (year, rest) = text.split_at(text.len() - 4);
         self.has_short_year = year.len() == 2;
-        self.set_date((small(year)?, small(&rest[..2])?, small(&rest[2..])?))
+        self.set_date(small(year)?, small(&rest[..2])?, small(&rest[2..])?)
     }
 
     /// Reads `hhmm` or `hhmmss`, with an optional fraction.
@@ -222,8 +223,7 @@ impl Fields {
     }
 
     /// Reads the token after a label, as in `t0405-08`, `j2451187.5` and `y2001`.
-    fn labelled(&mut self, label: &str, token: (Form, &str)) -> Result<(), DatetimeFault> {
-        let (form, mut text) = token;
+    fn labelled(&mut self, label: &str, form: Form, mut text: &str) -> Result<(), DatetimeFault> {
         ensure(label != "t" || self.is_time || self.date_parts() == 3, DatetimeFault::Syntax)?;
         match (form, text.split_once('-')) {
             (Form::Clock, _) if label == "t" => return self.set_time(clock(text, false)?),

@@ -76,7 +76,7 @@ impl Exact {
     fn is_in_doubt(self, text: &str) -> bool {
         let (digits, power) = decimal(text);
         let is_half_a_digit_away =
-            |doubled: u64| is_same((doubled, power), (self.mantissa, self.exponent + 1));
+            |doubled: u64| is_same(doubled, power, self.mantissa, self.exponent + 1);
         self.is_border(text)
             || is_half_a_digit_away(2 * digits + 1)
             || is_half_a_digit_away((2 * digits).saturating_sub(1))
@@ -86,7 +86,8 @@ impl Exact {
     /// equally far away. The lower neighbour of a power of two is closer, but no shortest decimal is exactly
     /// between those two.
     fn is_border(self, text: &str) -> bool {
-        let between = |mantissa: u64| is_same(decimal(text), (mantissa, self.exponent - 1));
+        let (digits, power) = decimal(text);
+        let between = |mantissa: u64| is_same(digits, power, mantissa, self.exponent - 1);
         between(2 * self.mantissa + 1) || between((2 * self.mantissa).saturating_sub(1))
     }
 }
@@ -106,9 +107,7 @@ fn decimal(scientific: &str) -> (u64, i32) {
 }
 
 /// Whether `left * 10^ten == right * 2^two`.
-fn is_same(decimal: (u64, i32), binary: (u64, i32)) -> bool {
-    let (left, ten) = decimal;
-    let (right, two) = binary;
+fn is_same(left: u64, ten: i32, right: u64, two: i32) -> bool {
     // Each factor 5 of the power of ten is a factor of the number on the other side, which has at most 27 of
     // them.
     let fives = ten.unsigned_abs();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::time::Mono;
+use shardforge_core::recovery::health::Watermarks;
 use shardforge_core::storage::port::Family;
 use shardforge_io_sim::degradation::{Damage, Degradation};
 use shardforge_io_sim::disk::LogDamage;
@@ -19,7 +20,7 @@ fn set_scrub_period(world: &mut World, every: Duration) {
     for id in world.ids() {
         let Some(host) = world.host_mut(id) else { continue };
         host.config.tuning.scrub_every = every;
-        let (low, full) = host.config.tuning.watermarks;
+        let Watermarks { low, full } = host.config.tuning.watermarks;
         inject(world, Fault::Degrade(id, Degradation::Reload(low, full)));
     }
     world.run_for(Duration::ZERO);

@@ -24,7 +24,7 @@ use shardforge_execute::evaluator::Evaluator;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_execute::{constraints, foreign_key::settle_table};
 use shardforge_parser::ast::Name;
-use shardforge_planner::bind::{bind_default, restricted};
+use shardforge_planner::bind::{bind_column_default, restricted};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{
     DroppedColumn, IndexColumn, SequenceDescriptor, TableDescriptor,
@@ -143,7 +143,7 @@ impl<'a> TableChange<'a> {
             None => null,
             Some(text) => {
                 let facts = PlanFacts::of(self.context).await?;
-                let value = bind_default(text, &column.ty, &column.name, &facts)?;
+                let value = bind_column_default(text, &self.new, &column, &facts)?;
                 let value = restricted(value, &column.ty, column.rules);
                 // The catalog contains no padding, so such a default is written into the rows.
                 if value.is_volatile() || column.ty.stores_padding() {

@@ -52,8 +52,12 @@ impl Cursor {
             Box::pin(context.open.catalog()).await?;
         }
 
-        // Check the privileges, and begin a command unless the caller has one.
+        // Check the privileges of the caller. The plan may then run with fewer rights.
         context.authorize_plan(&planned.needs, planned.catalog_version)?;
+        let owner = context.for_plan(&planned.plan, &planned.needs)?;
+        let context = owner.as_ref().unwrap_or(context);
+
+        // Begin a command unless the caller has one.
         context.nesting.access.replace(Some(Rc::clone(&planned.needs)));
         let has_command = context.nesting.command.get() != CommandNumber::NEWEST;
         let command = (!has_command).then(|| RunningCommand::begin(context));

@@ -610,7 +610,7 @@ pub fn default_values(
     for ordinal in ordinals {
         let column = &table.columns[ordinal];
         if let (false, Some(text)) = (column.is_computed(), &column.default) {
-            columns.push((ordinal, bind::bind_default(text, &column.ty, &column.name, facts)?));
+            columns.push((ordinal, bind::bind_column_default(text, table, column, facts)?));
         }
     }
     Ok(DefaultValues { columns, run: PlanState::bare(context) })

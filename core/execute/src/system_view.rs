@@ -132,9 +132,7 @@ pub(crate) fn view_scan(plan: PhysicalPlan) -> BoxOperator {
         if let Some(scan) = large_objects::scan(name, &all, &run.context) {
             return Ok(Box::new(LargeObjectOp { scan, filter: filter.clone() }) as BoxOperator);
         }
-        let owner = run.context.for_untrusted_code()?;
-        let reader = owner.as_deref().unwrap_or(&run.context);
-        let mut rows = pg_catalog::rows(schema, name, &all, reader).await?;
+        let mut rows = pg_catalog::rows(schema, name, &all, &run.context).await?;
         if let Some(filter) = filter {
             run.retain(filter, &mut rows).await?;
         }

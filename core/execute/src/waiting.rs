@@ -99,22 +99,6 @@ impl WaitingCall {
     pub(crate) async fn call(
         self,
         name: &str,
-        args: Row,
-        held_bytes: usize,
-        context: &ExecContext,
-    ) -> Result<Datum, SqlError> {
-        let owner = context.for_untrusted_code()?;
-        let result =
-            self.perform(name, args, held_bytes, owner.as_deref().unwrap_or(context)).await;
-        if let Some(owner) = owner {
-            context.absorb_call(&owner);
-        }
-        result
-    }
-
-    async fn perform(
-        self,
-        name: &str,
         mut args: Row,
         held_bytes: usize,
         context: &ExecContext,

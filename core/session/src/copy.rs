@@ -109,18 +109,8 @@ impl Session {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
                 .hint("Use INSERT statements instead."));
         }
-        if !context.withholds_rights(&catalog, table.owner) {
-            return self.receive_copy(copy, table, columns, context).await;
-        }
-        // A check or default can also use the rights of its caller without a routine, as with `query_to_xml`.
-        let owner = {
-            let mut owner = context.as_owner(&catalog, table.owner);
-            owner.nesting.is_read_only = false;
-            Rc::new(owner)
-        };
-        let loaded = self.receive_copy(copy, table, columns, &owner).await;
-        context.absorb_notices(&owner);
-        loaded
+        let owner = context.for_table(&catalog, &table);
+        self.receive_copy(copy, table, columns, owner.as_ref().unwrap_or(context)).await
     }
 
     /// Writes the rows of an authorized COPY FROM, and returns their number.

@@ -151,6 +151,7 @@ impl Session {
         let planned = slot.as_ref().filter(|planned| {
             planned.row_query.is_some()
                 && !self.settings.hot().refuses_views
+                && !self.settings.security().is_confined()
                 && planned.needs.is_authorized(self.role().oid)
         })?;
         (planned.search_path == self.search_path()).then(|| Rc::clone(planned))

@@ -165,6 +165,118 @@ fn a_confined_superuser_lends_no_rights_to_the_code_in_a_plan() {
     }
 }
 
+/// Objects of the superuser, and those of m that try to use its rights without a routine of m.
+const BORROWERS: &str = "create table private (word text); insert into private values ('secret'); create sequence counter;
+    create function run(query text) returns xml immutable language plpgsql as $$ begin return query_to_xml(query, true, true, ''); end $$;
+    create view invoking with (security_invoker) as table private; grant select on invoking to m;
+    select lo_from_bytea(7, 'secret');
+    set role m;
+    create table m.counting (id int, n int8 default nextval('public.counter'));
+    create table m.checking (id int check (id = 1 or lo_get(7) is not null)); insert into m.checking values (1);
+    create table m.computing (id int, seen text generated always as (public.run('table public.private')::text) stored);
+    create table m.indexing (id int); create index on m.indexing ((id::text || public.run('table public.private')::text));
+    create table m.routing (id int) partition by list ((id::text || public.run('table public.private')::text));
+    create table m.part (id int check (id = 1 or lo_get(7) is not null));
+    create table m.heir (id int check (id = 1 or lo_get(7) is not null)); insert into m.heir values (1);
+    create function m.defaulted(id int, seen bytea default lo_get(7)) returns int language plpgsql as 'begin return id; end';
+    create function m.fixed(id int, seen xml default public.run('table public.private')) returns int immutable language plpgsql as 'begin return id; end';
+    create domain m.curious as bytea default lo_get(7);
+    create function m.pick(oid, oid) returns oid return $2; create aggregate m.fetched(oid) (sfunc = m.pick, stype = oid, finalfunc = lo_get);
+    create function m.reading() returns bytea language plpgsql as 'begin return loread(0, 9); end';
+    create view m.probing as select 1 / has_table_privilege('public.private', 'select')::int;
+    create view m.sleeping as select pg_sleep(0)::text;
+    create view m.nesting as table public.invoking;
+    create domain m.sleepy as int check (pg_sleep(0)::text = '');
+    reset role;
+    revoke execute on function pg_sleep(float8) from public;
+    create table routed partition of m.routing default;
+    create table parent (id int primary key); insert into parent values (1), (3);
+    create table parted (id int references parent on update cascade) partition by list (id); alter table parted attach partition m.part default;
+    insert into parted values (1);
+    create table ancestor (id int); alter table m.heir inherit ancestor;
+    create table checked (id int check (m.defaulted(id) > 0));
+    create table filled (id int, n int default m.defaulted(1));
+    create table indexed (id int); create index on indexed (m.fixed(id));
+    create table typed (id int, seen m.curious);
+    create domain wrapped as int check (m.defaulted(value) > 0);
+    create table watched (id int);
+    create trigger t before update on watched for each row when (m.defaulted(new.id) > 0) execute function suppress_redundant_updates_trigger();
+    insert into watched values (1)";
+
+#[test]
+fn a_confined_superuser_lends_no_rights_to_built_in_functions() {
+    let mut scene = Scene::new();
+    scene.run(BORROWERS);
+    for (sql, state) in [
+        ("insert into m.counting values (1)", "42501"),
+        ("with i as (insert into m.counting values (1)) select 1", "42501"),
+        ("explain analyze insert into m.counting values (1)", "42501"),
+        ("do 'begin insert into m.counting values (1); end'", "42501"),
+        ("update m.checking set id = 2", "42501"),
+        (
+            "merge into m.checking using private on false when not matched then insert values (2)",
+            "42501",
+        ),
+        ("insert into m.computing values (1)", "42501"),
+        ("insert into m.indexing values (1)", "42501"),
+        ("insert into m.routing values (1)", "42501"),
+        ("insert into routed values (1)", "42501"),
+        ("insert into parted values (3)", "42501"),
+        ("update ancestor set id = 2", "42501"),
+        ("update parent set id = 2 where id = 1", "42501"),
+        ("insert into checked values (1)", "42501"),
+        ("insert into filled values (1)", "42501"),
+        ("insert into indexed values (1)", "42501"),
+        ("update watched set id = 2", "42501"),
+        ("select 1::wrapped", "42501"),
+        ("insert into typed values (1)", "42501"),
+        ("select m.fetched(7::oid)", "42501"),
+        ("select lo_open(7, 262144); select m.reading()", "42704"),
+        ("table m.probing", "22012"),
+        ("table m.sleeping", "42501"),
+        ("table m.nesting", "42501"),
+    ] {
+        // As in PostgreSQL, a superuser that is not confined lends its rights.
+        scene.run(&format!("begin; {sql}; rollback"));
+        scene.run("set shardforge.confine_code = on");
+        let replies = scene.value(sql);
+        assert!(replies.contains(state), "{sql}: {replies}");
+        scene.run("reset shardforge.confine_code");
+    }
+    // Maintenance is always confined.
+    for sql in ["create index on watched (m.fixed(id))", "alter table watched add seen m.curious"] {
+        let replies = scene.value(sql);
+        assert!(replies.contains("42501"), "{sql}: {replies}");
+    }
+    scene.run("set shardforge.confine_code = on");
+    scene.client.send(ClientRequest::Query("copy parted from stdin".into()));
+    scene.client.send(ClientRequest::CopyData("3\n".into()));
+    scene.client.send(ClientRequest::CopyDone);
+    scene.wait();
+    let replies = new_replies(&mut scene.world, &scene.client);
+    assert!(replies.contains("42501"), "{replies}");
+}
+
+#[test]
+fn a_confined_superuser_writes_with_its_privileges_and_the_rights_of_the_owner() {
+    let mut scene = Scene::new();
+    scene.run("create table private (id int); insert into private values (1); set role m;
+        create table m.notes (id int, n serial, i int generated always as identity, writer name default current_user);
+        create function m.announce() returns trigger language plpgsql as $$ begin raise notice 'announced'; return new; end $$;
+        create trigger t before insert on m.notes for each row execute function m.announce(); revoke all on m.notes from m;
+        create sequence m.tickets; create domain m.ticket as int8 default nextval('m.tickets');
+        create function m.drawn(ticket int8 default nextval('m.tickets')) returns int8 return ticket;
+        reset role;
+        create table mine (n serial, first m.ticket, second int8 default m.drawn(), writer name default current_user);
+        set shardforge.confine_code = on");
+    let replies = scene.value("insert into m.notes table private returning *");
+    assert!(replies.contains("announced") && replies.contains("1|1|1|m"), "{replies}");
+    scene.run("prepare p as update m.notes set id = $1; execute p(5)");
+    assert_eq!(scene.value("select id from m.notes"), "5");
+    let replies = scene.value("insert into mine default values returning *");
+    assert!(replies.contains("1|1|2|postgres"), "{replies}");
+}
+
 #[test]
 fn maintenance_runs_code_as_its_owner() {
     let mut scene = Scene::new();

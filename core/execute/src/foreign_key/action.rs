@@ -54,7 +54,7 @@ pub(super) async fn perform(
     for (link, action, removed) in due {
         context.tick(removed.old.len()).await;
         let _command = RunningCommand::begin(context);
-        let owner = link.child.descriptor.owner;
+        let owner = context.code_owner(&catalog, &link.child.descriptor);
         if owner == context.facts.user.oid {
             run(&link, action, removed, context).await?;
             continue;

@@ -2,8 +2,8 @@
 
 use super::assign_part::{changed, check_not_default};
 use super::binder::{Binder, Clause, Typed};
+use super::default_call::bind_column_default;
 use super::row::field_named;
-use super::stored::bind_default;
 use crate::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
@@ -62,7 +62,7 @@ impl Binder<'_> {
                     })?
                 }
                 (ExprKind::Default, Some(text)) if !column.is_computed() => {
-                    bind_default(text, &column.ty, &column.name, self.names)?
+                    bind_column_default(text, table, column, self.names)?
                 }
 
                 (ExprKind::Default, _) => Expr::Const(Datum::Null, column.ty.clone()),

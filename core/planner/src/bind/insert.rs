@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use super::assign_part::{check_not_default, part_type};
 use super::binder::{Binder, Clause, Typed};
+use super::default_call::bind_column_default;
 use super::scope::ColumnOrigin;
 use super::statement::BoundRoot;
-use super::stored::bind_default;
 use crate::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::auth::privilege;
@@ -228,7 +228,7 @@ impl Binder<'_> {
             .zip(defaults)
             .map(|(column, default)| match default {
                 Some(text) if !column.is_computed() => {
-                    bind_default(&text, &column.ty, &column.name, self.names)
+                    bind_column_default(&text, table, column, self.names)
                 }
                 _ => Ok(Expr::Const(Datum::Null, column.ty.clone())), // no default, or computed later
             })

@@ -23,6 +23,7 @@ mod comparable;
 mod computed_field;
 mod conflict;
 mod constant;
+mod default_call;
 mod defined;
 pub mod deparse;
 mod dml;
@@ -90,6 +91,7 @@ pub use collation::{
     check_collatable, column_collation, key_collation, named_collation, takes_default_collation,
     variable_rules,
 };
+pub use default_call::{DEFAULT_CALL, bind_column_default, bind_parameter_default};
 pub use defined::{bind_function, find_function};
 pub use extension_operator::repeats_member;
 pub use members::MemberUses;

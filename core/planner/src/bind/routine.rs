@@ -6,10 +6,10 @@
 
 use super::binder::{Binder, Typed};
 use super::call::types_of;
+use super::default_call::{bind_parameter_default, keep_owner};
 use super::polymorphic::{ActualDomains, ActualTypes, is_generic};
 use super::registry::{self, Candidate, Choice};
 use super::row::part;
-use super::stored::{StoredKind, bind_default, bind_stored};
 use super::types::restricted;
 use crate::catalog::authorize::{Operation, Requirement};
 use crate::catalog::collation::Collation;
@@ -306,15 +306,11 @@ impl Binder<'_> {
             let Some(default) = parameter.default.as_ref().filter(|_| !places.contains(&at)) else {
                 continue;
             };
-            let (expr, ty) = match is_generic(&parameter.ty) {
-                true => bind_stored(default, StoredKind::Value(&DataType::Unknown), self.names)?,
-                false => (
-                    bind_default(default, &parameter.ty, &parameter.name, self.names)?,
-                    parameter.ty.clone(),
-                ),
-            };
-            // The plan now contains code of the routine's owner. The requirement records that, as for an inlined body.
-            if self.is_statement && !matches!(expr, Expr::Const(..)) {
+            let (mut expr, ty) = bind_parameter_default(default, parameter, self.names)?;
+            if !self.is_statement {
+                expr = keep_owner(expr, &ty, routine.oid, at);
+            } else if !matches!(expr, Expr::Const(..)) {
+                // The plan now contains code of the routine's owner. The requirement records that, as for an inlined body.
                 let operation = Operation::Whole(privilege::EXECUTE);
                 self.names.require(Requirement { role: None, object: routine.oid, operation });
             }

@@ -13,7 +13,9 @@ use shardforge_sql::context::objects::TREE_BYTES_PER_BYTE;
 
 use shardforge_parser::plpgsql::program::RoutineCode;
 use shardforge_parser::plpgsql::{parse_plpgsql, parse_sql, parse_standard, sql_code};
-use shardforge_planner::bind::{Names, StoredKind, bind_stored, restricted};
+use shardforge_planner::bind::{
+    DEFAULT_CALL, Names, StoredKind, bind_default, bind_parameter_default, bind_stored, restricted,
+};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::objects::{
@@ -118,7 +120,10 @@ pub(super) async fn call(
 ) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
 
-    // The OID may be that of a type, of the condition of a policy, or of a built-in function.
+    // The OID may stand for a default, or be that of a type, of the condition of a policy, or of a built-in function.
+    if let (DEFAULT_CALL, [Datum::Oid(object), Datum::Oid(position)]) = (oid, &args[..]) {
+        return Box::pin(default_value(*object, *position, context)).await;
+    }
     if catalog.routine(oid).is_none()
         && let Some(known) = catalog.type_by_oid(oid)
     {
@@ -147,7 +152,14 @@ pub(super) async fn call(
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     if let RoutineForm::Aggregate(steps, _) = &routine.form {
-        return Box::pin(super::aggregate::compute(oid, steps, &args, context)).await;
+        let compute = async |context: &ExecContext| {
+            Box::pin(super::aggregate::compute(oid, steps, &args, context)).await
+        };
+        // Its steps can be built-in functions.
+        return match context.withholds_rights(&catalog, routine.owner) {
+            true => Box::pin(as_code_of(routine.owner, &catalog, context, compute)).await,
+            false => compute(context).await,
+        };
     }
     if let (RoutineForm::Constructor, DataType::Range(ty)) = (&routine.form, &routine.returns) {
         return ty.construct(&args);
@@ -341,15 +353,36 @@ pub(super) async fn anonymous(text: &str, context: &ExecContext) -> Result<(), S
     frame.run(context).await.map(drop)
 }
 
-/// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`. It runs as
-/// `owner` if the caller withholds its rights.
-pub(super) async fn condition(
+/// Returns the default of a domain, or that of the parameter at a position of a routine.
+async fn default_value(oid: u32, position: u32, context: &ExecContext) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    // The other keys of a routine have the OID of a collation or trigger.
+    let key = (oid, u32::MAX - position);
+    if let Some(routine) = catalog.routine(oid)
+        && let Some(parameter) = routine.parameters.get(position as usize)
+        && let Some(default) = &parameter.default
+    {
+        let bind = |names: &dyn Names| Ok(bind_parameter_default(default, parameter, names)?.0);
+        return stored_value(key, routine.owner, bind, &[], context).await;
+    }
+    if let Some(known) = catalog.type_by_oid(oid)
+        && let TypeShape::Domain(domain) = &known.descriptor.shape
+        && let Some(default) = &domain.default
+    {
+        let bind = |names: &dyn Names| bind_default(default, &domain.base, "", names);
+        return stored_value(key, known.descriptor.owner, bind, &[], context).await;
+    }
+    Err(SqlError::serialization("a default has been dropped"))
+}
+
+/// Evaluates a stored expression of `owner` for a row. The catalog keeps its bound form under `key`.
+pub(super) async fn stored_value(
     key: (u32, u32),
     owner: u32,
-    bind: impl FnOnce(&dyn Names) -> Result<(Expr, DataType), SqlError>,
+    bind: impl FnOnce(&dyn Names) -> Result<Expr, SqlError>,
     row: &[Datum],
     caller: &ExecContext,
-) -> Result<Option<bool>, SqlError> {
+) -> Result<Datum, SqlError> {
     let catalog = caller.catalog()?;
     let known = catalog
         .compiled
@@ -362,24 +395,37 @@ pub(super) async fn condition(
             let database = caller.facts.database.oid;
             let names = CatalogScope { catalog: &catalog, database, path: &[] };
             let (bound, bytes) =
-                budget::bounded(|| Ok((Rc::new(bind(&names)?.0), budget::built_bytes())))?;
+                budget::bounded(|| Ok((Rc::new(bind(&names)?), budget::built_bytes())))?;
             catalog.compiled.borrow_mut().charge(bytes);
             catalog.compiled.borrow_mut().insert(key, bound.clone());
             bound
         }
     };
-    let context = match caller.withholds_rights(&catalog, owner) {
-        true => caller.as_owner(&catalog, owner),
+    let evaluate = async |context: &ExecContext| {
+        StackChecked(Box::pin(Evaluator::of(context).value(&bound, row))).await
+    };
+    as_code_of(owner, &catalog, caller, evaluate).await
+}
+
+/// Runs code of `owner` that has no frame. It runs as that role if the caller withholds its rights.
+async fn as_code_of(
+    owner: u32,
+    catalog: &Catalog,
+    caller: &ExecContext,
+    code: impl AsyncFnOnce(&ExecContext) -> Result<Datum, SqlError>,
+) -> Result<Datum, SqlError> {
+    let context = match caller.withholds_rights(catalog, owner) {
+        true => caller.as_owner(catalog, owner),
         false => caller.child(Rc::from([])),
     };
     let writes = caller.open.txn.write_count();
     context.nesting.allows_writes.set(true);
-    let value = StackChecked(Box::pin(Evaluator::of(&context).value(&bound, row))).await;
+    let value = code(&context).await;
     if writes != caller.open.txn.write_count() {
         caller.nesting.has_nested_writes.set(true);
     }
     caller.absorb(&context)?;
-    Ok(value?.as_bool())
+    value
 }
 
 /// Applies a precision or a domain to a value.
@@ -511,10 +557,10 @@ async fn restrict(
         let bind = |names: &dyn Names| {
             let collation = catalog.domain_collation(domain.rules.domain);
             let table = Rc::new(DomainDefinition::table_for("", &domain.base, collation));
-            bind_stored(&check.expr, StoredKind::Check(&table), names)
+            Ok(bind_stored(&check.expr, StoredKind::Check(&table), names)?.0)
         };
         let row = std::slice::from_ref(&value);
-        if condition((check.oid, 0), ty.owner, bind, row, context).await? == Some(false) {
+        if stored_value((check.oid, 0), ty.owner, bind, row, context).await? == Datum::Bool(false) {
             let error = violation(
                 sqlstate::CHECK_VIOLATION,
                 format!(

@@ -227,7 +227,9 @@ impl CallFrame {
         let options = &routine.options;
 
         // Switch to the owner for SECURITY DEFINER, or if the caller withholds its rights.
-        if options.security_definer || self.context.withholds_rights(catalog, routine.owner) {
+        if self.context.withholds_rights(catalog, routine.owner) {
+            self.context.derive(|security| security.with_owner(catalog, routine.owner).confined());
+        } else if options.security_definer {
             self.context.derive(|security| security.with_owner(catalog, routine.owner));
         }
 

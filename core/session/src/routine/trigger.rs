@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::call::{condition, find, parsed};
+use super::call::{find, parsed, stored_value};
 use super::frame::{CallFrame, CompiledCode, TypedValue};
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::TriggerKind;
@@ -38,9 +38,9 @@ pub(super) async fn applies(due: &TriggerEvent, context: &ExecContext) -> Result
     let Some(stored) = &trigger.condition else { return Ok(true) };
     let nulls = || vec![Datum::Null; table.columns.len()];
     let row = [&due.old, &due.new].map(|row| row.clone().unwrap_or_else(nulls)).concat();
-    let bind = |names: &dyn Names| bind_stored(stored, StoredKind::Trigger(table), names);
-    Ok(condition((trigger.oid, table.version), table.owner, bind, &row, context).await?
-        == Some(true))
+    let bind = |names: &dyn Names| Ok(bind_stored(stored, StoredKind::Trigger(table), names)?.0);
+    let key = (trigger.oid, table.version);
+    Ok(stored_value(key, table.owner, bind, &row, context).await? == Datum::Bool(true))
 }
 
 /// Returns the values of NEW and OLD.

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::execution::ExecContext;
-use super::security::{SecurityContext, principal_of};
+use super::security::SecurityContext;
 use super::temporary::is_temporary;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach, Requirement};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
-use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::RowCheck;
 use shardforge_value::functions::candidates;
@@ -177,9 +176,6 @@ impl ExecContext {
         }
 
         // These checks depend on settings of the session, so they are never cached.
-        if self.facts.is_confined() && !access.requirements.is_empty() {
-            self.authorize_untrusted_code(access)?;
-        }
         if let Some(name) = &access.view
             && self.settings().show("restrict_nonsystem_relation_kind")?.contains("view")
         {
@@ -246,87 +242,6 @@ impl ExecContext {
             return Err(SqlError::serialization("a table of the subscription has a new owner"));
         }
         Ok(())
-    }
-
-    /// Whether a routine runs as its owner although it is SECURITY INVOKER. Confined code of a superuser does not lend its rights.
-    pub fn withholds_rights(&self, catalog: &Catalog, owner: u32) -> bool {
-        let authority = self.authority(catalog);
-        self.facts.is_confined()
-            && authority.is_superuser()
-            && !Authority { role: owner, ..authority }.is_superuser()
-    }
-
-    /// Returns the owners of the code in a plan from which the statement withholds its rights. That code is the selected views,
-    /// and the routines whose body or default the plan contains.
-    fn untrusted_owners(
-        &self,
-        access: &PlanAccess,
-        catalog: &Catalog,
-        is_selected: fn(&ViewDescriptor) -> bool,
-    ) -> BTreeSet<u32> {
-        let owner_of = |needed: &Requirement| {
-            let view = catalog.view_by_oid(needed.object).filter(|view| is_selected(view));
-            let routine_owner = || catalog.routine(needed.object).map(|routine| routine.owner);
-            view.map(|view| view.owner).or_else(routine_owner)
-        };
-        let owners = access.requirements.iter().filter_map(owner_of);
-        owners.filter(|owner| self.withholds_rights(catalog, *owner)).collect()
-    }
-
-    /// Fails with 42501 if untrusted code in a plan could read more than its owner may. Such code reads with the rights of its
-    /// caller, and the plan does not record which reads are its own. So its owner needs all that a superuser permits in the plan.
-    fn authorize_untrusted_code(&self, access: &PlanAccess) -> Result<(), SqlError> {
-        let catalog = self.catalog()?;
-        let authority_of = |role| Authority { role, ..self.authority(&catalog) };
-        let is_lent = |needed: &&Requirement| {
-            needed.role.is_none_or(|role| authority_of(role).is_superuser())
-        };
-        for owner in self.untrusted_owners(access, &catalog, |view| view.reader().is_none()) {
-            let authority = authority_of(owner);
-            let name = &principal_of(&catalog, owner).name;
-            let hint = format!(
-                "The statement contains code of role \"{name}\", and has only the rights of that role."
-            );
-            for needed in access.requirements.iter().filter(is_lent) {
-                authority
-                    .authorize(needed.operation, needed.object)
-                    .map_err(|error| error.hint(&hint))?;
-                // The plan of a superuser has no policies.
-                if authority.policies(needed.object).is_some() {
-                    return Err(self
-                        .denied("query would bypass a row-level security policy")
-                        .hint(hint));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the context for the calls and system views of a plan that contains untrusted code, or `None` for another plan.
-    /// It has the rights of the owner of that code, or those of PUBLIC if there are several. Call [`Self::absorb_call`] afterwards.
-    #[inline]
-    pub fn for_untrusted_code(&self) -> Result<Option<Box<Self>>, SqlError> {
-        if self.facts.is_confined() { self.for_owner_of_plan() } else { Ok(None) }
-    }
-
-    fn for_owner_of_plan(&self) -> Result<Option<Box<Self>>, SqlError> {
-        let Some(access) = self.nesting.access.borrow().clone() else { return Ok(None) };
-        let catalog = self.catalog()?;
-        let owners = self.untrusted_owners(&access, &catalog, |_| true);
-        let Some(first) = owners.first() else { return Ok(None) };
-        let role = if owners.len() == 1 { *first } else { privilege::EVERY_ROLE };
-        let mut context = Box::new(self.as_owner(&catalog, role));
-        context.nesting.is_read_only = self.nesting.is_read_only;
-        context.nesting.allows_writes.set(self.nesting.allows_writes.get());
-        Ok(Some(context))
-    }
-
-    /// Takes over the effects of a call in the context of [`Self::for_untrusted_code`].
-    pub fn absorb_call(&self, callee: &Self) {
-        self.absorb_notices(callee);
-        if callee.nesting.has_nested_writes.get() {
-            self.nesting.has_nested_writes.set(true);
-        }
     }
 
     /// Returns a context for the maintenance of an object. Its code is confined to the owner.

@@ -115,6 +115,8 @@ pub struct ExecContext {
     /// What a schema change has moved to new storage: the OID of a table, and that of one index or `None` for all.
     pub moved_keys: RefCell<Vec<(u32, Option<u32>)>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
+    /// The context in whose place this one runs the statement. It receives the notices.
+    pub(super) replaced: Option<Rc<Self>>,
     /// The last states of user-defined aggregates.
     pub aggregates: RefCell<Vec<super::kept_state::KeptState>>,
     /// The settings after the calls of `set_config` in this statement.
@@ -168,6 +170,7 @@ impl ExecContext {
             named_objects: RefCell::default(),
             moved_keys: RefCell::default(),
             notices: RefCell::default(),
+            replaced: None,
             aggregates: RefCell::default(),
             settings,
             setting_changes: RefCell::default(),
@@ -183,7 +186,7 @@ impl ExecContext {
 
     /// Adds a notice. It is sent to the client at the end of the statement.
     pub fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
-        let mut notices = self.notices.borrow_mut();
+        let mut notices = self.notices().borrow_mut();
         let notice = match &self.nesting.call {
             Some(call) if !notice.is_traced && notices.len() < NOTICES_MAX => {
                 // The session has not adopted the settings of a running routine.
@@ -212,7 +215,11 @@ impl ExecContext {
     }
 
     pub fn take_notices(&self) -> Vec<(NoticeSeverity, SqlError)> {
-        self.notices.take()
+        self.notices().take()
+    }
+
+    fn notices(&self) -> &RefCell<Vec<(NoticeSeverity, SqlError)>> {
+        &self.replaced.as_deref().unwrap_or(self).notices
     }
 
     /// Returns the current settings, with the changes of this statement.

@@ -41,6 +41,7 @@ pub mod settings;
 pub mod telemetry;
 pub mod temporary;
 pub mod transaction;
+mod untrusted_code;
 pub mod vector_cache;
 pub mod vector_graph;
 pub mod wire;

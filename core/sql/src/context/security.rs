@@ -141,7 +141,7 @@ impl SecurityContext {
     }
 
     /// Returns the context confined to its role.
-    pub(super) fn confined(self) -> Self {
+    pub fn confined(self) -> Self {
         Self { compartment: Some(self.user.oid), ..self }
     }
 

@@ -103,7 +103,7 @@ impl<'a> Evaluator<'a> {
                     EvalStep::Call(def, args) => {
                         let value = match waiting::implementation(def.oid) {
                             Some(function) => {
-                                function.call(def.name, args, steps.bytes(), self.context).await
+                                function.call(def, args, steps.bytes(), self.context).await
                             }
                             None => self.with(|context| functions::call(def, &args, context)),
                         };

@@ -47,7 +47,7 @@ impl ExpandOp {
             all.push(Some(
                 match waiting.filter(|_| !def.strict || !args.iter().any(Datum::is_null)) {
                     Some(implementation) => def.rows_of(
-                        &Box::pin(implementation.call(def.name, args, 0, &run.context)).await?,
+                        &Box::pin(implementation.call(def, args, 0, &run.context)).await?,
                     ),
                     None => run.with(|context| functions::call_set(def, &args, context))?,
                 },

@@ -12,7 +12,7 @@ use shardforge_sql::context::large_object_calls;
 use shardforge_sql::context::routines::Maintenance;
 use shardforge_sql::context::sequence::{self, SequenceCall};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::{FunctionId, cipher_convert, crypt, pgp_convert};
+use shardforge_value::functions::{FunctionDef, FunctionId, cipher_convert, crypt, pgp_convert};
 
 /// Maximum duration of `pg_sleep`.
 const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
@@ -94,15 +94,20 @@ pub fn implementation(oid: u32) -> Option<WaitingCall> {
 }
 
 impl WaitingCall {
-    /// Returns the result of a call. `name` is that of the function, for messages. The values that the caller holds
-    /// count towards the memory of a routine.
+    /// Returns the result of a call of `function`. The values that the caller holds count towards the memory of a routine.
     pub(crate) async fn call(
         self,
-        name: &str,
+        function: &FunctionDef,
         mut args: Row,
         held_bytes: usize,
         context: &ExecContext,
     ) -> Result<Datum, SqlError> {
+        // A stored expression is bound once for all roles. Routines and sequences check their own privileges.
+        if !matches!(self, Self::Routine | Self::Sequence(_)) {
+            let catalog = Box::pin(context.open.catalog()).await?;
+            context.authorize_call(&catalog, function.oid)?;
+        }
+        let name = function.name;
         let routines = &context.services.routines;
         match self {
             Self::Routine => {

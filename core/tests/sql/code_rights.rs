@@ -278,6 +278,24 @@ fn a_confined_superuser_writes_with_its_privileges_and_the_rights_of_the_owner()
 }
 
 #[test]
+fn a_stored_expression_cannot_act_through_a_revoked_function() {
+    let mut scene = Scene::new();
+    scene.run(
+        "set role m; create domain m.locking as int check (pg_try_advisory_lock(value::int8));
+        create table m.sleeping (id int check (pg_sleep(0)::text = '')); reset role;
+        revoke execute on function pg_try_advisory_lock(int8), pg_sleep(float8) from public",
+    );
+    for sql in ["select 1::m.locking", "insert into m.sleeping values (1)"] {
+        // The superuser binds the expression first.
+        scene.run(sql);
+        scene.run("set role m");
+        let replies = scene.value(sql);
+        assert!(replies.contains("42501"), "{sql}: {replies}");
+        scene.run("reset role");
+    }
+}
+
+#[test]
 fn maintenance_runs_code_as_its_owner() {
     let mut scene = Scene::new();
     scene.fill();

@@ -96,6 +96,15 @@ impl ExecContext {
         self.authority(&*self.catalog()?).authorize(Operation::Whole(privilege::EXECUTE), oid)
     }
 
+    /// Fails with 42501 if the privileges of a built-in function were changed, and the current role may not call it.
+    pub fn authorize_call(&self, catalog: &Catalog, function: u32) -> Result<(), SqlError> {
+        let key = (self.facts.database.oid, function, None);
+        if catalog.present().security.access_controls.get(&key).is_none() {
+            return Ok(());
+        }
+        self.authority(catalog).authorize(Operation::Whole(privilege::EXECUTE), function)
+    }
+
     /// Returns whether a relation stores temporary data. Fails with 0A000 if that belongs to another session.
     pub fn check_session(&self, catalog: &Catalog, oid: u32) -> Result<bool, SqlError> {
         match catalog.relation_by_oid(oid).filter(|relation| is_temporary(relation.schema())) {

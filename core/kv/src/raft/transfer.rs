@@ -30,8 +30,8 @@ type Sent<T> = Result<T, StreamingError<TypeConfig>>;
 pub(super) struct Transfer {
     /// The follower needs the log entries after this one.
     pub(super) after: Option<LogPosition>,
-    /// The last time at which the follower accepted entries after it had installed the snapshot. `None` until
-    /// the snapshot is installed.
+    /// The last time at which the follower made progress without a snapshot: after its installation, or before another
+    /// attempt. `None` while a snapshot is sent.
     pub(super) following: Option<Mono>,
     pub(super) status: TransferStatus,
 }
@@ -39,7 +39,7 @@ pub(super) struct Transfer {
 /// The transfers of a leader, by follower.
 pub(super) type Transfers = RefCell<BTreeMap<NodeId, Transfer>>;
 
-/// Removes a transfer when dropped, unless the snapshot was installed.
+/// Removes a transfer when dropped, unless the log must still be kept for the follower.
 struct Sending<'a> {
     peers: &'a Peers,
     target: NodeId,
@@ -92,6 +92,12 @@ impl Client {
             )
             .await?;
         let sending = Sending::begin(peers, self.target, after);
+        // The log may have been purged past `after` while the follower was silent. It would then need a second snapshot.
+        // So the rest of the log is kept, and openraft begins again with a newer position.
+        if after.map_or(0, |after| after.index + 1) < peers.log.borrow().start() {
+            sending.note(|transfer| transfer.following = Some(peers.step.now().mono));
+            return Err(NetworkError::from_string("the position of the snapshot is purged").into());
+        }
         // A snapshot has all applied entries, but openraft credits the follower only with the flushed ones.
         // So the log may be purged past that position although the follower lacks nothing.
         if matches!(end, RaftReply::LogEnd(end) if after <= end.last_log)

@@ -5,6 +5,8 @@ use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::TxnId;
+
 /// A SQLSTATE: five characters, from the SQL standard or appendix A of PostgreSQL's documentation.
 #[derive(Clone, Copy, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub struct SqlState(pub [u8; 5]);
@@ -233,10 +235,42 @@ pub struct ErrorFields {
     /// QUERY: the statement of a routine that contains the mistake, and the position in it.
     #[serde(skip)]
     pub query: Option<(String, u32)>,
+    /// The cause, if the session acts on it and the SQLSTATE does not identify it.
+    #[serde(skip)]
+    pub cause: Option<ErrorCause>,
 }
 
-/// The message of a prepared statement whose columns have changed.
-pub const RESULT_CHANGED: &str = "cached plan must not change result type";
+/// The cause of an error.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ErrorCause {
+    /// A prepared statement has not begun, because its columns have changed.
+    ResultChanged,
+    /// The transaction was the victim of a deadlock.
+    Deadlock(WaitCycle),
+}
+
+/// The wait of one transaction for a lock of another one.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Wait {
+    /// The transaction that waits.
+    pub waiter: TxnId,
+    /// The transaction that holds the lock.
+    pub blocker: TxnId,
+}
+
+/// The waits of a deadlock. The blocker of each is the waiter of the next.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct WaitCycle(pub Vec<Wait>);
+
+impl fmt::Display for WaitCycle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, Wait { waiter, blocker }) in self.0.iter().enumerate() {
+            let separator = if at == 0 { "" } else { "; " };
+            write!(f, "{separator}{waiter} waits for {blocker}")?;
+        }
+        Ok(())
+    }
+}
 
 impl SqlError {
     /// Creates an error without the optional fields.
@@ -256,6 +290,7 @@ impl SqlError {
             context: None,
             is_traced: false,
             query: None,
+            cause: None,
         }))
     }
 
@@ -264,6 +299,12 @@ impl SqlError {
         let message = "could not serialize access due to concurrent update";
         let error = Self::new(sqlstate::SERIALIZATION_FAILURE, message);
         error.detail(cause).hint("The transaction might succeed if retried.")
+    }
+
+    /// Sets the cause.
+    #[must_use]
+    pub fn caused_by(self, cause: ErrorCause) -> Self {
+        self.with(|fields| fields.cause = Some(cause))
     }
 
     /// Returns the fields.

@@ -64,10 +64,7 @@ pub(crate) async fn stored(
     let mut stored = again.map_or(written, |(stored, _)| stored);
     // The cast to the column's type reads further literals, such as the fields of a row.
     let assigned = StoredKind::Default(&column.ty, &column.name);
-    define_into(&mut stored, assigned, definer).map_err(|mut error| {
-        error.message = error.message.replace(" but expression ", " but default expression ");
-        error.without_position()
-    })?;
+    define_into(&mut stored, assigned, definer).map_err(SqlError::without_position)?;
     Ok(stored)
 }
 

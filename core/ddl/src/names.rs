@@ -380,8 +380,9 @@ pub(crate) fn skip_or_fail(
     if !skips {
         return Err(error);
     }
-    let state =
-        if error.message.ends_with("already exists") { error.state } else { sqlstate::SUCCESS };
+    let is_duplicate =
+        matches!(error.state, sqlstate::DUPLICATE_TABLE | sqlstate::DUPLICATE_OBJECT);
+    let state = if is_duplicate { error.state } else { sqlstate::SUCCESS };
     context.notice(
         NoticeSeverity::Notice,
         SqlError::new(state, format!("{}, skipping", error.message)),

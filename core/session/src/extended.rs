@@ -13,7 +13,7 @@ use crate::prepared::{Portal, PortalState, Prepared, Work};
 use crate::run::{Completion, Request};
 use crate::session::{Flow, Session};
 use crate::transaction::Block;
-use shardforge_base::error::{RESULT_CHANGED, SqlError, sqlstate};
+use shardforge_base::error::{ErrorCause, SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_execute::cursor::Cursor;
 use shardforge_execute::planned::{self, PlanFacts, Planned};
@@ -313,7 +313,9 @@ impl Session {
             open.catalog().await?,
         )?;
         if !prepared.fits(&plan) {
-            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, RESULT_CHANGED));
+            let message = "cached plan must not change result type";
+            let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
+            return Err(error.caused_by(ErrorCause::ResultChanged));
         }
         if !open.has_own_catalog() {
             prepared.keep_plan(Rc::clone(&plan));

@@ -6,7 +6,7 @@ use std::sync::Weak;
 
 use crate::declared::SharedCursor;
 use crate::run::describe;
-use shardforge_base::error::{RESULT_CHANGED, SqlError, sqlstate};
+use shardforge_base::error::{ErrorCause, SqlError, sqlstate};
 use shardforge_execute::cursor::Cursor;
 use shardforge_execute::planned::Planned;
 use shardforge_parser::ast::{Runner, Statement};
@@ -101,11 +101,9 @@ impl Prepared {
     }
 }
 
-/// Whether a statement has not begun because its plan does not fit. A routine can raise an error with the same text.
+/// Whether a statement has not begun because its plan does not fit.
 pub(crate) fn is_result_changed(error: &SqlError) -> bool {
-    error.state == sqlstate::FEATURE_NOT_SUPPORTED
-        && error.message == RESULT_CHANGED
-        && !error.is_raised
+    error.cause == Some(ErrorCause::ResultChanged)
 }
 
 /// Whether the columns of two results have the same types.

@@ -8,7 +8,7 @@ use crate::prepared::{PortalState, Prepared};
 use crate::run::{Completion, Request};
 use crate::session::{End, Flow, Session};
 use crate::transaction::Block;
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::{ErrorCause, SqlError, sqlstate};
 use shardforge_parser::Parsed;
 use shardforge_parser::ast::Runner;
 use shardforge_sql::context::activity::describe_deadlock;
@@ -68,8 +68,7 @@ impl Session {
         self.observe_failure(&error);
 
         // Describe a deadlock by the processes that take part in it.
-        if error.state == sqlstate::DEADLOCK_DETECTED
-            && let Some(cycle) = &error.detail
+        if let Some(ErrorCause::Deadlock(cycle)) = &error.cause
             && let Some(processes) = Box::pin(describe_deadlock(&services, cycle)).await
         {
             error.detail = Some(processes);

@@ -7,7 +7,7 @@
 //! - Zero bytes inside texts are left out, because a zero byte ends a text.
 
 use bytes::{BufMut, BytesMut};
-use shardforge_core::base::error::{RESULT_CHANGED, SqlError};
+use shardforge_core::base::error::{ErrorCause, SqlError};
 use shardforge_core::sql::protocol::{
     ClientReply, DataRows, FieldDescription, NoticeSeverity, TransactionStatus,
 };
@@ -235,7 +235,7 @@ fn error_fields(
             field(b'q', text);
         }
         // asyncpg, pgjdbc and Rails prepare a statement again only if the error names this function of PostgreSQL.
-        if error.message == RESULT_CHANGED && !error.is_raised {
+        if error.cause == Some(ErrorCause::ResultChanged) {
             field(b'R', "RevalidateCachedQuery");
         }
         out.put_u8(0);

@@ -112,7 +112,9 @@ fn errors_carry_their_fields() {
 
 #[test]
 fn a_changed_result_names_the_routine_that_drivers_expect() {
-    let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, RESULT_CHANGED);
+    let error =
+        SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
+            .caused_by(ErrorCause::ResultChanged);
     assert!(encoded(&ClientReply::Error(error)).ends_with(b"\0RRevalidateCachedQuery\0\0"));
 }
 

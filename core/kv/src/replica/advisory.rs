@@ -17,6 +17,7 @@ use super::lock::{Acquired, LOCKS_MAX, LockTable};
 use super::replica::Replica;
 use super::request::{LockMode, ShardResponse, TxnRef, Wait};
 use crate::knob;
+use shardforge_base::error::WaitCycle;
 use shardforge_base::id::{NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Mono;
@@ -93,7 +94,7 @@ pub enum AdvisoryResult {
     /// Another session holds the lock.
     NotAvailable,
     /// Waiting would be a deadlock. Contains the cycle of waits.
-    Deadlock(String),
+    Deadlock(WaitCycle),
     /// This leader does not have the session's locks. Repeat the request with all of them.
     Unreported,
     /// The session has lost its locks.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::raft::{ProposeError, ReadError};
 use crate::shard::split::Split;
 use crate::storage::port::StorageError;
+use shardforge_base::error::WaitCycle;
 use shardforge_base::id::NodeId;
 
 /// Why a replica did not serve a request. After any error but `Unknown`, the request has written nothing and never
@@ -35,7 +36,7 @@ pub enum ReplicaError {
     LockTimeout,
     /// The transaction was chosen as the victim of a deadlock. Contains the cycle of waits.
     #[error("deadlock: {0}")]
-    Deadlock(String),
+    Deadlock(WaitCycle),
     /// The request would exceed a limit of the shard.
     #[error("limit reached: {0}")]
     Limit(String),

@@ -16,7 +16,6 @@
 //! * A transaction waits for at most one key, and the waits form no cycle.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::fmt::Write as _;
 
 use super::advisory::ADVISORY_PREFIX;
 use smallvec::SmallVec;
@@ -26,6 +25,7 @@ use super::request::{LockMode, LockToken, TxnRef};
 use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
+use shardforge_base::error::{Wait, WaitCycle};
 use shardforge_base::id::{Incarnation, NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
@@ -88,7 +88,7 @@ pub struct LockTable {
     /// Sessions with advisory locks and their open transactions, in both directions.
     links: FixedMap<TxnId, TxnId>,
     /// Victims of deadlocks that had no waiting request. Their next request fails with this description.
-    victims: FixedMap<TxnId, String>,
+    victims: FixedMap<TxnId, WaitCycle>,
     /// The last report of each node: its running transactions and holders of advisory locks, in ascending order.
     reports: FixedMap<NodeId, Vec<TxnId>>,
     ended: FixedSet<TxnId>,
@@ -487,20 +487,16 @@ impl LockTable {
             .max()
             .map(|(_, _, txn)| txn);
         let Some(victim) = victim else { return };
-        let mut description = String::new();
-        for (at, txn) in cycle.iter().enumerate() {
-            let next = cycle[(at + 1) % cycle.len()];
-            let comma = if at == 0 { "" } else { "; " };
-            let _ = write!(description, "{comma}{txn} waits for {next}");
-        }
+        let pairs = cycle.iter().zip(cycle.iter().cycle().skip(1));
+        let waits = WaitCycle(pairs.map(|(&waiter, &blocker)| Wait { waiter, blocker }).collect());
         let notified = match self.elsewhere.remove(&victim) {
             Some(_) => false, // reported with its next request
             None => self.stop_waiting(victim).is_none_or(|sender| {
-                sender.send(Err(ReplicaError::Deadlock(description.clone()))).is_ok()
+                sender.send(Err(ReplicaError::Deadlock(waits.clone()))).is_ok()
             }),
         };
         if !notified && self.victims.len() < knob::lock_ended_max() {
-            self.victims.insert(victim, description);
+            self.victims.insert(victim, waits);
         }
     }
 }

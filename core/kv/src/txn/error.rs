@@ -1,7 +1,7 @@
 //! Errors of transactions.
 
 use crate::replica::error::ReplicaError;
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::{ErrorCause, SqlError, WaitCycle, sqlstate};
 use shardforge_base::key::Key;
 
 /// The cause of a conflict between a read and the write of another transaction.
@@ -27,9 +27,9 @@ pub enum TxnError {
     /// A lock was not available in time.
     #[error("lock not available")]
     LockTimeout,
-    /// The transaction was chosen as the victim of a deadlock. The text describes the cycle.
+    /// The transaction was chosen as the victim of a deadlock.
     #[error("deadlock detected: {0}")]
-    Deadlock(String),
+    Deadlock(WaitCycle),
     /// The commit may or may not have happened.
     #[error("outcome unknown")]
     Unknown,
@@ -115,8 +115,9 @@ pub fn from_failure(failure: &TxnError) -> SqlError {
             SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
         }
         TxnError::Deadlock(cycle) => {
-            let error = SqlError::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected");
-            if cycle.is_empty() { error } else { error.detail(cycle.clone()) }
+            SqlError::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected")
+                .detail(cycle.to_string())
+                .caused_by(ErrorCause::Deadlock(cycle.clone()))
         }
         TxnError::Unknown => SqlError::new(
             sqlstate::STATEMENT_COMPLETION_UNKNOWN,

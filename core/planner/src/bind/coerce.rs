@@ -81,6 +81,17 @@ impl Binder<'_> {
         to: &DataType,
         column: &str,
     ) -> Result<Expr, SqlError> {
+        self.assign_from("expression", value, to, column)
+    }
+
+    /// As [`Self::assign`]. `source` is the term for the value in an error.
+    pub(super) fn assign_from(
+        &mut self,
+        source: &str,
+        value: Typed,
+        to: &DataType,
+        column: &str,
+    ) -> Result<Expr, SqlError> {
         let from = value.ty.base_name().into_owned();
         let position = value.position;
         let is_computed = !matches!(value.expr, Expr::Const(..) | Expr::Cast { .. });
@@ -90,7 +101,7 @@ impl Binder<'_> {
             Some(value) => Ok(restricted_row(value.expr, to)),
             None => {
                 let message = format!(
-                    "column \"{column}\" is of type {} but expression is of type {from}",
+                    "column \"{column}\" is of type {} but {source} is of type {from}",
                     to.base_name()
                 );
                 let error = SqlError::new(sqlstate::DATATYPE_MISMATCH, message)

@@ -147,7 +147,10 @@ impl Binder<'_> {
         match kind {
             StoredKind::Default(ty, name) => self.over(expr, None, Clause::Default, |binder| {
                 let value = binder.expr(expr)?;
-                Ok((binder.assign(value, ty, name)?, ty.clone()))
+                // The text of a statement is no default, but the bound of a partition.
+                let is_default = binder.resolver.resolved().is_some();
+                let source = if is_default { "default expression" } else { "expression" };
+                Ok((binder.assign_from(source, value, ty, name)?, ty.clone()))
             }),
             StoredKind::Value(ty) => self.over(expr, None, Clause::Default, |binder| {
                 let mut value = binder.expr(expr)?;
@@ -183,12 +186,9 @@ impl Binder<'_> {
         let target = &table.columns[column];
         let bound = self.over(expr, Some(table), Clause::Computed, |binder| {
             let value = binder.expr(expr)?;
-            binder.assign(value, &target.ty, &target.name).map_err(|mut error| {
-                error.message =
-                    error.message.replace(" but expression ", " but default expression ");
-                error.position = None;
-                error
-            })
+            binder
+                .assign_from("default expression", value, &target.ty, &target.name)
+                .map_err(SqlError::without_position)
         })?;
         if !self.resolver.is_stored() {
             check_computed(expr, &bound, table)?;

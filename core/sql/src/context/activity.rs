@@ -9,6 +9,7 @@ use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
 use crate::protocol::TransactionStatus;
 use shardforge_base::auth::origin::TlsCipher;
+use shardforge_base::error::WaitCycle;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
@@ -291,16 +292,13 @@ impl Services {
 }
 
 /// Describes a deadlock with the processes of its sessions. Returns `None` if a session of another node is part of it.
-///
-/// `cycle` is the description of the lock table: `t1.1.5 waits for t1.1.7; t1.1.7 waits for t1.1.5`.
-pub async fn describe_deadlock(services: &Services, cycle: &str) -> Option<String> {
+pub async fn describe_deadlock(services: &Services, cycle: &WaitCycle) -> Option<String> {
     let holders = services.source.cells.ask_all(Services::lock_holders).await.concat();
-    let process = |holder: &str| holders.iter().find(|(id, ..)| id.to_string() == holder);
+    let process = |holder: TxnId| holders.iter().find(|(id, ..)| *id == holder);
     let mut lines = Vec::new();
-    for wait in cycle.split("; ") {
-        let (waiter, blocker) = wait.split_once(" waits for ")?;
-        let (_, waiter, is_advisory) = process(waiter)?;
-        let (_, blocker, _) = process(blocker)?;
+    for wait in &cycle.0 {
+        let (_, waiter, is_advisory) = process(wait.waiter)?;
+        let (_, blocker, _) = process(wait.blocker)?;
         // A session with advisory locks and its transaction are two members of the cycle.
         if waiter != blocker {
             let lock = match is_advisory {

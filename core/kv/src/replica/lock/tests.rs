@@ -169,7 +169,7 @@ fn only_the_youngest_transaction_of_a_deadlock_is_aborted() {
     let Some(Ok(Err(ReplicaError::Deadlock(cycle)))) = (&mut three).now_or_never() else {
         panic!("no victim")
     };
-    assert_eq!(cycle.matches("waits for").count(), 3, "{cycle}");
+    assert_eq!(cycle.0.len(), 3, "{cycle}");
     assert_eq!((&mut one).now_or_never(), None);
     assert_eq!((&mut two).now_or_never(), None);
     table.release(txn(3).id);

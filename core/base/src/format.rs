@@ -68,7 +68,7 @@ macro_rules! formats {
 formats! {
     /// The marker of a data directory or a backup as a whole. Programs refuse any other marker, so raise it whenever a record
     /// changes in place.
-    DATA_DIRECTORY: "data-directory", version 11, oldest 11;
+    DATA_DIRECTORY: "data-directory", version 12, oldest 12;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.
@@ -154,6 +154,18 @@ formats! {
     EXTENSION: "extension", version 1, oldest 1;
     /// A function or procedure: `planner::catalog::routine`.
     ROUTINE: "routine", version 1, oldest 1;
+    /// An operator: `planner::catalog::operator`.
+    OPERATOR: "operator", version 1, oldest 1;
+    /// A cast: `planner::catalog::cast`.
+    CAST: "cast", version 1, oldest 1;
+    /// A collation: `planner::catalog::collation`.
+    COLLATION: "collation", version 1, oldest 1;
+    /// A text search configuration: `planner::catalog::text_search`.
+    TEXT_CONFIGURATION: "text-configuration", version 1, oldest 1;
+    /// A text search dictionary: `planner::catalog::text_search`.
+    TEXT_DICTIONARY: "text-dictionary", version 1, oldest 1;
+    /// A publication: `planner::catalog::publication`.
+    PUBLICATION: "publication", version 1, oldest 1;
     /// The default of a setting for a database or role.
     DEFAULT_SETTING: "default-setting", version 1, oldest 1;
     /// A transaction of PREPARE TRANSACTION: `sql::store::two_phase`.

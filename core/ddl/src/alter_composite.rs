@@ -2,7 +2,7 @@
 
 use crate::alter_domain::{lock_type, replace};
 use crate::change::TableChange;
-use crate::depend::{self, Object};
+use crate::depend;
 use crate::row_type::{self, RowEffect, refused};
 use crate::{alter_column, alter_table, domain, lock, names, rename};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -10,6 +10,7 @@ use shardforge_base::limit;
 use shardforge_parser::ast::{
     AttributeChange, ColumnChange, ColumnDefinition, ColumnSetting, Name, ObjectName,
 };
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::objects::{TypeDescriptor, TypeRules, TypeShape, ViewUse};
 use shardforge_sql::context::execution::ExecContext;
@@ -174,25 +175,20 @@ async fn check_texts(oid: u32, is_added: bool, context: &ExecContext) -> Result<
     // Collect the users of the type, and of each type that contains it.
     let roots = Vec::from_iter(
         row_type::types_with(&catalog, database, oid)
-            .map(|user_type| Object::Type(user_type.descriptor.definition.oid)),
+            .map(|user_type| ObjectAddress::Type(user_type.descriptor.definition.oid)),
     );
-    let mut all = Vec::from_iter(
-        roots
-            .iter()
-            .filter_map(|root| root.oid())
-            .flat_map(|type_oid| depend::users(&catalog, database, type_oid)),
-    );
+    let mut all =
+        Vec::from_iter(roots.iter().flat_map(|root| depend::users(&catalog, database, *root)));
     // The users of a routine can have the type of its result.
-    let routines =
-        Vec::from_iter(all.iter().copied().filter(|object| matches!(object, Object::Routine(_))));
+    let routines = Vec::from_iter(all.iter().copied().filter(|object| object.is_defined()));
     all.extend(depend::targets(&catalog, database, &routines).iter().map(|target| target.object));
 
-    // Fields, those types themselves and routines without a resolved body do not prevent the change.
+    // Fields, operators, casts, those types themselves and routines without a resolved body do not prevent the change.
     let user = all.into_iter().find(|user| match *user {
-        Object::Routine(routine_oid) => {
+        ObjectAddress::Routine(routine_oid) => {
             catalog.routine(routine_oid).is_some_and(|routine| routine.resolved.is_some())
         }
-        Object::Field(..) => false,
+        ObjectAddress::Field(..) | ObjectAddress::Operator(_) | ObjectAddress::Cast(_) => false,
         _ => !roots.contains(user),
     });
     user.map_or(Ok(()), |user| Err(refused(&depend::describe(context, &catalog, user))))

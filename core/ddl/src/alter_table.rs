@@ -14,6 +14,7 @@ use shardforge_parser::ast::{
     AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name, ObjectKind,
     SequenceOptions, TableConstraint, TableConstraintKind,
 };
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 use shardforge_sql::context::current_row::check_no_cursor;
 use shardforge_sql::context::execution::ExecContext;
@@ -470,18 +471,14 @@ pub(crate) async fn drop_key(
     let oid = change.new.indexes[at].oid;
     let catalog = change.context.open.catalog().await?;
     let keys = change.references_to(None, Some(oid)).await?;
-    let views = catalog.queries(change.new.database);
-    let views = views.filter(|view| names::is_used_by(view, oid));
-    let routines = catalog.routines(change.new.database);
-    let routines = routines.filter(|routine| routine.uses().into_iter().any(|used| used == oid));
-    let routines = routines.map(|routine| {
-        (
-            routine.oid,
-            depend::describe(change.context, &catalog, depend::Object::Routine(routine.oid)),
-        )
-    });
-    let users =
-        Vec::from_iter(views.map(|view| (view.oid, format!("view {}", view.name))).chain(routines));
+    let constraint = ObjectAddress::Part(change.new.oid, PartKind::Constraint, oid);
+    let edges = catalog.dependents(change.new.database, constraint).into_iter();
+    let users = edges
+        .map(|edge| edge.dependent)
+        .filter(|user| matches!(user, ObjectAddress::Rule(_) | ObjectAddress::Routine(_)));
+    let users = Vec::from_iter(
+        users.map(|user| (user.oid(), depend::describe(change.context, &catalog, user))),
+    );
     let what = format!("constraint {name} on table {}", change.new.name);
     let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
     let of_users = users.iter().map(|(_, shown)| (shown.clone(), what.clone()));

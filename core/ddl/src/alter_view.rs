@@ -1,6 +1,5 @@
 //! Changes of a view: ALTER VIEW, ALTER TABLE with the name of a view, and the statements for its triggers.
 
-use crate::depend::Object;
 use crate::{default, definition, lock, names, rename, trigger, view};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
@@ -9,6 +8,7 @@ use shardforge_parser::ast::{
     RenamedPart, Statement, TriggerKind,
 };
 use shardforge_planner::bind::{StoredKind, view_as_table};
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::routine::TriggerDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -240,7 +240,7 @@ fn check_trigger(create: &CreateTrigger, view: &str) -> Result<(), SqlError> {
 /// Removes a default or a trigger from a view, if the view still exists.
 pub(crate) async fn remove_part(
     oid: u32,
-    part: Object,
+    part: ObjectAddress,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     context.open.catalog_changed();
@@ -250,8 +250,10 @@ pub(crate) async fn remove_part(
         return Ok(());
     };
     let mut new = (*locked.value).clone();
-    new.settings.defaults.retain(|at, _| part != Object::Default(oid, *at as u16));
-    new.settings.triggers.retain(|trigger| part != Object::Part(oid, trigger.oid));
+    new.settings.defaults.retain(|at, _| part != ObjectAddress::Default(oid, *at as u16));
+    new.settings
+        .triggers
+        .retain(|trigger| part != ObjectAddress::Part(oid, PartKind::Trigger, trigger.oid));
     replace(&locked, &new, context).await?;
     Ok(())
 }

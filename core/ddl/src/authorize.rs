@@ -136,7 +136,7 @@ impl Permit<'_> {
 
     fn object(&self, statement: &ObjectStatement) -> Permitted {
         let routine = |name: &RoutineName| {
-            super::routine::find(name, self.context, self.catalog).ok().map(|found| found.oid)
+            super::defined::find(name, self.context, self.catalog).ok().map(|found| found.oid())
         };
         match statement {
             ObjectStatement::CreateRoutine(_)

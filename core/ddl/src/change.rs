@@ -25,6 +25,7 @@ use shardforge_execute::planned::PlanFacts;
 use shardforge_execute::{constraints, foreign_key::settle_table};
 use shardforge_parser::ast::Name;
 use shardforge_planner::bind::{bind_column_default, restricted};
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{
     DroppedColumn, IndexColumn, SequenceDescriptor, TableDescriptor,
@@ -32,6 +33,7 @@ use shardforge_planner::catalog::descriptor::{
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
 use shardforge_planner::catalog::snapshot::{Catalog, Reference};
+use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows::Locked;
 use shardforge_sql::store::table_access::TableAccess;
@@ -303,9 +305,13 @@ impl<'a> TableChange<'a> {
         &self,
         ordinal: usize,
     ) -> Result<Vec<Rc<ViewDescriptor>>, SqlError> {
-        let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
+        let column = ObjectAddress::Column(self.new.oid, self.new.columns[ordinal].id);
         let catalog = self.context.open.catalog().await?;
-        let views = catalog.queries(self.new.database).filter(|view| view.uses.contains(&column));
+        let edges = catalog.dependents(self.new.database, column).into_iter();
+        let views = edges.filter_map(|edge| match edge.dependent {
+            ObjectAddress::Rule(oid) => catalog.query_of(oid),
+            _ => None,
+        });
         Ok(views.cloned().map(Rc::new).collect())
     }
 
@@ -369,7 +375,8 @@ impl<'a> TableChange<'a> {
             let others = |catalog: &Catalog| {
                 let mut copies = super::inheritance::lost_defaults(table, &name, catalog);
                 copies.retain(|_| is_dropped_below);
-                let mut users = depend::users(catalog, database, sequence.oid);
+                let mut users =
+                    depend::users(catalog, database, ObjectAddress::Relation(sequence.oid));
                 users.retain(|user| user.table() != Some(table) && !copies.contains(user));
                 users
             };
@@ -410,20 +417,20 @@ impl<'a> TableChange<'a> {
     /// Returns their descriptions.
     fn remove_uses(&mut self, oid: u32, except: u16) -> Vec<String> {
         let new = &mut self.new;
-        let parts: Vec<u32> =
-            new.parts().filter(|(.., uses)| uses.contains(&oid)).map(|part| part.0).collect();
+        let names_it = |text: &StoredSql| text.uses().any(|used| used == oid);
         let table = &new.name;
         let mut removed = Vec::new();
         for column in
             new.columns.iter_mut().filter(|column| column.id != except && !column.is_computed())
         {
-            if column.default.take_if(|default| default.uses().any(|used| used == oid)).is_some() {
+            if column.default.take_if(|default| names_it(default)).is_some() {
                 removed.push(format!("default value for column {} of table {table}", column.name));
             }
         }
-        let checks = new.checks.extract_if(.., |check| parts.contains(&check.oid));
+        let checks = new.checks.extract_if(.., |check| names_it(&check.expr));
         removed.extend(checks.map(|check| format!("constraint {} on table {table}", check.name)));
-        let triggers = new.triggers.extract_if(.., |trigger| parts.contains(&trigger.oid));
+        let triggers =
+            new.triggers.extract_if(.., |trigger| trigger.condition.iter().any(names_it));
         removed
             .extend(triggers.map(|trigger| format!("trigger {} on table {table}", trigger.name)));
         removed

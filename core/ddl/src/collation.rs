@@ -131,16 +131,13 @@ pub(crate) fn library_tag(locale: &str) -> Option<Option<String>> {
     built_in_collation(locale).map(|oid| BUILT_IN_COLLATIONS[&oid].1.tag.clone())
 }
 
-/// Returns the collation in a COLLATE clause, and keeps other transactions from dropping it.
+/// Returns the collation in a COLLATE clause.
 pub(crate) fn named(
     name: &ObjectName,
     ty: &DataType,
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
-    let oid = named_collation(name, ty, &PlanFacts::held(context)?)
-        .map_err(|error| error.at(name.position()))?;
-    context.named_objects.borrow_mut().push(oid);
-    Ok(oid)
+    named_collation(name, ty, &PlanFacts::held(context)?).map_err(|error| error.at(name.position()))
 }
 
 /// Returns the collations of the columns of a new view.
@@ -224,7 +221,6 @@ pub(crate) fn set_index_collations(
             }
         }
     }
-    context.named_objects.borrow_mut().extend(table.collations());
     if !table
         .indexes
         .iter()

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::depend::{Object, Target};
+use crate::depend::Target;
 use crate::{authorize, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
 use shardforge_pg_catalog::EXTENSIONS;
+use shardforge_planner::catalog::address::{ObjectAddress, class};
 use shardforge_planner::catalog::descriptor::{CheckDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_planner::catalog::objects::TypeShape;
@@ -15,19 +16,6 @@ use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
-
-/// Numbers of the system tables that contain the objects.
-pub(crate) const CLASS: u32 = 1259;
-const NAMESPACE: u32 = 2615;
-const TYPE: u32 = 1247;
-const DATABASE: u32 = 1262;
-const ROLE: u32 = 1260;
-const CONSTRAINT: u32 = 2606;
-pub(crate) const EXTENSION: u32 = 3079;
-
-const TRIGGER: u32 = 2620;
-const POLICY: u32 = 3256;
-const STATISTICS: u32 = 3381;
 
 /// Returns the class, the OID and the part of an object. The role must own it.
 pub(crate) fn locate(
@@ -44,24 +32,24 @@ pub(crate) fn locate(
             (class, object, if is_public { context.facts.database.oid } else { 0 })
         }
         CommentTarget::Routine(name) => {
-            let routine = super::routine::find(name, context, catalog)?;
-            (routine.form.class(), routine.oid, 0)
+            let address = super::defined::find(name, context, catalog)?;
+            (address.class(), address.oid(), 0)
         }
         CommentTarget::Trigger(name, table) => {
             let found = names::find(context, catalog, table)?
                 .and_then(|relation| catalog.table_or_view(relation.oid()));
             let table = found.cloned().map_or_else(|| names::table(context, catalog, table), Ok)?;
-            (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
+            (class::TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
         }
         CommentTarget::Policy(name, table) => {
-            (POLICY, super::policy::find(name, table, catalog, context)?, 0)
+            (class::POLICY, super::policy::find(name, table, catalog, context)?, 0)
         }
         CommentTarget::Statistics(name) => {
-            (STATISTICS, super::statistics::owned(name, catalog, context)?, 0)
+            (class::STATISTICS, super::statistics::owned(name, catalog, context)?, 0)
         }
         CommentTarget::Column(table, column) => column_of(context, catalog, table, column)?,
         CommentTarget::DomainConstraint(name, domain) => {
-            (CONSTRAINT, domain_check(context, catalog, name, domain)?, 0)
+            (class::CONSTRAINT, domain_check(context, catalog, name, domain)?, 0)
         }
         CommentTarget::Constraint(name, table) => {
             let table = names::table(context, catalog, table)?;
@@ -79,7 +67,7 @@ pub(crate) fn locate(
                 let message = format!("constraint \"{name}\" for table \"{table}\" does not exist");
                 SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
             })?;
-            (CONSTRAINT, found.1, 0)
+            (class::CONSTRAINT, found.1, 0)
         }
     };
     authorize::authorize_comment(context, catalog, target, object)?;
@@ -151,24 +139,24 @@ fn find(
     let (class, found, error) = match kind {
         ObjectKind::Schema => {
             let found = catalog.schema(context.facts.database.oid, text).map(|schema| schema.oid);
-            (NAMESPACE, found, missing("schema", sqlstate::INVALID_SCHEMA_NAME))
+            (class::SCHEMA, found, missing("schema", sqlstate::INVALID_SCHEMA_NAME))
         }
         ObjectKind::Type | ObjectKind::Domain => {
             let found = names::find_type(context, catalog, name)?.map(|ty| ty.definition.oid);
-            (TYPE, found, missing("type", sqlstate::UNDEFINED_OBJECT))
+            (class::TYPE, found, missing("type", sqlstate::UNDEFINED_OBJECT))
         }
         ObjectKind::Database => {
             let found = catalog.database(text).map(|database| database.oid);
-            (DATABASE, found, missing("database", sqlstate::INVALID_CATALOG_NAME))
+            (class::DATABASE, found, missing("database", sqlstate::INVALID_CATALOG_NAME))
         }
         ObjectKind::Role => {
             let found = catalog.principal(text).map(|role| role.oid);
-            (ROLE, found, missing("role", sqlstate::UNDEFINED_OBJECT))
+            (class::ROLE, found, missing("role", sqlstate::UNDEFINED_OBJECT))
         }
         ObjectKind::Extension => {
             let mut extensions = catalog.extensions(context.facts.database.oid);
             let found = extensions.find(|known| known.name == *text).map(|known| known.oid);
-            (EXTENSION, found, missing("extension", sqlstate::UNDEFINED_OBJECT))
+            (class::EXTENSION, found, missing("extension", sqlstate::UNDEFINED_OBJECT))
         }
         ObjectKind::Table
         | ObjectKind::Index
@@ -183,7 +171,7 @@ fn find(
                 return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
             }
             let found = found.map(Relation::oid);
-            (CLASS, found, missing("relation", sqlstate::UNDEFINED_TABLE))
+            (class::RELATION, found, missing("relation", sqlstate::UNDEFINED_TABLE))
         }
     };
     found.map(|oid| (class, oid)).ok_or(error)
@@ -231,7 +219,9 @@ fn column_of(
             return Err(names::undefined(table));
         };
         let found = fields.iter().zip(1..).find(|numbered_field| numbered_field.0.0 == column.text);
-        return found.map(|numbered_field| (CLASS, oid, numbered_field.1)).ok_or_else(missing);
+        return found
+            .map(|numbered_field| (class::RELATION, oid, numbered_field.1))
+            .ok_or_else(missing);
     };
     let id = match relation {
         Relation::Table(table) => {
@@ -243,7 +233,7 @@ fn column_of(
         }
         Relation::Index(..) | Relation::Sequence(_) => None,
     };
-    Ok((CLASS, relation.oid(), id.ok_or_else(missing)? + 1))
+    Ok((class::RELATION, relation.oid(), id.ok_or_else(missing)? + 1))
 }
 
 /// Removes the comment on the field of a composite type at a position. Those on later fields move with their fields.
@@ -258,7 +248,7 @@ pub(crate) async fn remove_field(
     let wait = context.facts.wait;
     for comment in catalog
         .comments_on(oid)
-        .filter(|comment| comment.class == CLASS && at < comment.part as usize)
+        .filter(|comment| comment.class == class::RELATION && at < comment.part as usize)
     {
         rows::remove(txn, table, comment.key(), wait).await?;
         let moved = CommentDescriptor { part: comment.part - 1, ..(**comment).clone() };
@@ -279,7 +269,7 @@ pub(crate) async fn on_column(
     let part = u32::from(column) + 1;
     let text = text.to_owned();
     let row = CommentDescriptor {
-        class: CLASS,
+        class: class::RELATION,
         object: table,
         part,
         text,
@@ -298,13 +288,13 @@ pub(crate) async fn remove(
     targets: &[Target],
 ) -> Result<(), SqlError> {
     for target in targets {
-        let (Object::Schema(oid)
-        | Object::Extension(oid)
-        | Object::Relation(oid)
-        | Object::Routine(oid)
-        | Object::Type(oid)) = target.object
-        else {
-            continue;
+        let oid = match target.object {
+            ObjectAddress::Schema(oid)
+            | ObjectAddress::Extension(oid)
+            | ObjectAddress::Relation(oid)
+            | ObjectAddress::Type(oid) => oid,
+            object if object.is_defined() => object.oid(),
+            _ => continue,
         };
         let parts = catalog.table_or_view(oid).map(|table| parts_of(table)).unwrap_or_default();
         let access_control =
@@ -343,7 +333,7 @@ pub(crate) async fn remove_lost(
         BTreeSet::from_iter(new.columns.iter().map(|column| u32::from(column.id) + 1).chain([0]));
     for comment in catalog
         .comments_on(old.oid)
-        .filter(|comment| comment.class == CLASS && !kept.contains(&comment.part))
+        .filter(|comment| comment.class == class::RELATION && !kept.contains(&comment.part))
     {
         rows::remove(
             &context.open.txn,

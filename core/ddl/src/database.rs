@@ -243,8 +243,9 @@ pub(crate) async fn drop(
     for known in catalog.types(locked.value.oid) {
         rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
     }
-    for routine in catalog.routines(locked.value.oid) {
-        rows::remove(txn, SystemTable::Routines, routine.key(), wait).await?;
+    Box::pin(super::defined::remove_all(&catalog, locked.value.oid, context)).await?;
+    for publication in catalog.publications(locked.value.oid) {
+        rows::remove(txn, SystemTable::Publications, publication.key(), wait).await?;
     }
     for extension in catalog.extensions(locked.value.oid) {
         rows::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;

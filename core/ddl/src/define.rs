@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::routine_rules::invalid;
-use crate::{authorize, lock, routine};
+use crate::{authorize, defined, routine};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
@@ -16,16 +16,16 @@ use shardforge_planner::bind::{
     bind_function, check_determined, find_function, is_generic, resolve_reference, rules_of,
 };
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::cast::{CastDescriptor, CastMethod};
+use shardforge_planner::catalog::defined::DeclaredType;
+use shardforge_planner::catalog::operator::{ESTIMATORS, OperatorDescriptor, OperatorHints};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::routine_form::{
-    AggregateClauses, AggregateSteps, ESTIMATORS, OperatorHints, RoutineForm,
-};
+use shardforge_planner::catalog::routine_form::{AggregateClauses, AggregateSteps, RoutineForm};
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::cast;
-use shardforge_value::functions::FunctionId;
 use shardforge_value::types::enums::EnumType;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, cast_context};
@@ -36,25 +36,16 @@ pub(crate) async fn create(define: &DefineRoutine, context: &ExecContext) -> Res
         RoutineKind::Cast => PG_CATALOG.to_owned(),
         _ => routine::schema_for(&define.routine, context).await?,
     };
-    let mut new = routine::described(&define.routine, schema, context).await?;
+    // All three are declared like a routine, so its code resolves and checks their types.
+    let new = routine::described(&define.routine, schema, context).await?;
     let facts = PlanFacts::of(context).await?;
     let parts =
         Parts { define, new: &new, inputs: new.signature().cloned().collect(), facts, context };
-    let (form, returns) = match define.kind {
-        RoutineKind::Operator => parts.operator()?,
-        RoutineKind::Cast => parts.cast()?,
-        _ => parts.aggregate()?,
-    };
-    context.named_objects.borrow_mut().extend(form.uses());
-    let domain = |oid| parts.facts.catalog.routine(oid)?.domain;
-    let domain = match &form {
-        RoutineForm::Aggregate(steps, _) => steps.finish.map_or(steps.clauses.state_domain, domain),
-        RoutineForm::Operator(function, _) => domain(*function),
-        _ => None, // a cast
-    };
-    new.domain = domain;
-    (new.form, new.returns) = (form, returns);
-    routine::store(new, define.routine.or_replace, context).await
+    match define.kind {
+        RoutineKind::Operator => defined::insert(&parts.operator()?, context).await,
+        RoutineKind::Cast => defined::insert(&parts.cast()?, context).await,
+        _ => routine::store(parts.aggregate()?, define.routine.or_replace, context).await,
+    }
 }
 
 /// ALTER OPERATOR … SET.
@@ -63,19 +54,15 @@ pub(crate) async fn change(
     attributes: &[(Name, Option<ObjectName>)],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let Some(locked) =
-        lock::bind(context, |catalog| routine::find(name, context, catalog).map(Some)).await?
-    else {
+    let Some(locked) = defined::lock_named::<OperatorDescriptor>(name, context).await? else {
         return Ok(());
     };
     let mut new = (*locked.value).clone();
-    if let RoutineForm::Operator(_, hints) = &mut new.form {
-        for (key, function) in attributes {
-            hints.estimators[usize::from(key.text == "join")] =
-                estimator(&key.text, function.as_ref(), &new.returns)?;
-        }
+    for (key, function) in attributes {
+        new.hints.estimators[usize::from(key.text == "join")] =
+            estimator(&key.text, function.as_ref(), &new.result.ty)?;
     }
-    routine::replace(&locked, &new, context).await
+    defined::replace(&locked, &new, context).await
 }
 
 /// Returns the OID of RESTRICT or JOIN for an operator with a type of result, or 0.
@@ -240,7 +227,12 @@ impl Parts<'_> {
         Ok(self.value(key, &DataType::Bool)? == Datum::Bool(true))
     }
 
-    fn aggregate(&self) -> Result<(RoutineForm, DataType), SqlError> {
+    /// Returns the domain of the result of a function.
+    fn result_domain(&self, function: u32) -> Option<u32> {
+        self.facts.catalog.routine(function)?.domain
+    }
+
+    fn aggregate(&self) -> Result<RoutineDescriptor, SqlError> {
         let (plain, returns) = self.steps("")?;
         let keys = self
             .define
@@ -258,7 +250,9 @@ impl Parts<'_> {
                 "moving-aggregate implementation returns type {other}, but plain implementation returns type {returns}"
             )));
         }
-        Ok((RoutineForm::Aggregate(plain, moving.map(|moving_steps| moving_steps.0)), returns))
+        let domain = plain.finish.map_or(plain.clauses.state_domain, |oid| self.result_domain(oid));
+        let form = RoutineForm::Aggregate(plain, moving.map(|moving_steps| moving_steps.0));
+        Ok(RoutineDescriptor { form, returns, domain, ..self.new.clone() })
     }
 
     /// Returns the steps whose attributes begin with `prefix`, and the type of their result.
@@ -359,7 +353,7 @@ impl Parts<'_> {
         ))
     }
 
-    fn operator(&self) -> Result<(RoutineForm, DataType), SqlError> {
+    fn operator(&self) -> Result<OperatorDescriptor, SqlError> {
         let names = &self.define.names;
         if self.inputs.is_empty() {
             return Err(invalid("operator argument types must be specified"));
@@ -378,11 +372,21 @@ impl Parts<'_> {
             estimators: [estimator("restrict")?, estimator("join")?],
             joins: [self.flag("hashes")?, self.flag("merges")?],
         };
-        Ok((RoutineForm::Operator(function, Box::new(hints)), returns))
+        Ok(OperatorDescriptor {
+            oid: self.new.oid,
+            database: self.new.database,
+            schema: self.new.schema.clone(),
+            name: self.new.name.clone(),
+            owner: self.new.owner,
+            operands: self.new.inputs().map(|input| input.declared_type()).collect(),
+            result: DeclaredType { ty: returns, domain: self.result_domain(function) },
+            function,
+            hints,
+        })
     }
 
     /// A cast applies to all statements of its database. So the role must own one of its types.
-    fn cast(&self) -> Result<(RoutineForm, DataType), SqlError> {
+    fn cast(&self) -> Result<CastDescriptor, SqlError> {
         let from = &self.inputs[0];
         let to = &self.inputs[1];
         let catalog = &self.facts.catalog;
@@ -418,11 +422,13 @@ impl Parts<'_> {
         }
 
         // The types must differ, and have no built-in or user-defined cast yet.
-        if self.new.declared_oids().min() == self.new.declared_oids().max() {
+        let [source, target] = [0, 1].map(|at| self.new.parameters[at].declared_type());
+        let types = [source.oid(), target.oid()];
+        if source.oid() == target.oid() {
             return refused("source data type and target data type are the same");
         }
         if domain.is_none() && cast_context(from, to).is_some()
-            || catalog.operators(self.new.database).any(|operator| operator.is_named_like(self.new))
+            || catalog.casts(self.new.database).any(|other| other.declared_oids() == types)
         {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,
@@ -431,17 +437,18 @@ impl Parts<'_> {
         }
 
         // Resolve how the cast converts a value, and in which contexts it applies.
-        let function = if self.flag("binary")? {
-            Some(self.relabel(from, to)?)
+        let method = if self.flag("binary")? {
+            self.check_binary(from, to).map(|()| CastMethod::Binary)?
         } else {
-            self.cast_function(from, to)?
+            self.cast_function(from, to)?.map_or(CastMethod::Text, CastMethod::Function)
         };
         let context = match self.define.texts.get("context").map(String::as_str) {
             Some("i") => CastContext::Implicit,
             Some(_) => CastContext::Assignment,
             None => CastContext::Explicit,
         };
-        Ok((RoutineForm::Cast(function, context), to.clone()))
+        let RoutineDescriptor { oid, database, owner, .. } = *self.new;
+        Ok(CastDescriptor { oid, database, owner, source, target, method, context })
     }
 
     /// Returns the OID of the function of a cast. It can also take the modifier of the result, and whether the cast is explicit.
@@ -487,8 +494,8 @@ impl Parts<'_> {
         Ok(function)
     }
 
-    /// Returns the function for WITHOUT FUNCTION. It reads the binary format of one type as that of the other.
-    fn relabel(&self, from: &DataType, to: &DataType) -> Result<u32, SqlError> {
+    /// Checks a cast WITHOUT FUNCTION. It reads the binary format of one type as that of the other.
+    fn check_binary(&self, from: &DataType, to: &DataType) -> Result<(), SqlError> {
         if !self.context.authority(&self.facts.catalog).is_superuser() {
             return Err(self.context.denied("must be superuser to create a cast WITHOUT FUNCTION"));
         }
@@ -510,7 +517,7 @@ impl Parts<'_> {
         } else if 0 < self.new.count_domains() {
             "domain data types must not be marked binary-compatible"
         } else if is_plain(from) && is_plain(to) {
-            return Ok(FunctionId::RELABEL.0);
+            return Ok(());
         } else {
             return Err(SqlError::unsupported(format!(
                 "a cast from {from} to {to} WITHOUT FUNCTION"

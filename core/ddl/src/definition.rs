@@ -38,16 +38,13 @@ pub(crate) fn resolve_with(
     kind: StoredKind<'_>,
     literals: &NewTable<'_>,
 ) -> Result<Defined, SqlError> {
-    let context = literals.context;
     let facts = PlanFacts::held(literals.context)?;
     // Positions refer to the text of the expression, and the client expects those in the whole statement.
-    let defined = define(&source.text, kind, Definer::new(&facts, literals)).map_err(|error| {
+    define(&source.text, kind, Definer::new(&facts, literals)).map_err(|error| {
         error.with(|fields| {
             fields.position = fields.position.map(|position| position + source.position - 1)
         })
-    })?;
-    super::object_locks::name_all(context, &defined.0);
-    Ok(defined)
+    })
 }
 
 /// Reads the literals of a table that is being created. Its own name is not in the catalog yet.

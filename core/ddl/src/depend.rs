@@ -1,6 +1,4 @@
-//! Dependencies between objects: what DROP must remove with an object, and the messages about it.
-//!
-//! Indexes and constraints belong to their table, and are removed with it.
+//! What DROP must remove with an object, and the messages about it. The catalog has the graph of the dependencies.
 //!
 //! # Source
 //!
@@ -9,149 +7,194 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::mentions::{self, Mentions};
 use crate::names;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName};
-use shardforge_pg_catalog::routine_signature;
+use shardforge_pg_catalog::{routine_signature, scope};
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
+use shardforge_planner::catalog::cast::CastDescriptor;
+use shardforge_planner::catalog::dependency::{Dependency, DependencyKind, Referenced};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::objects::TypeShape;
-use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid::REGOPERATOR;
 
 /// Maximum number of objects in a message.
 const REPORTED_MAX: usize = 100;
+/// The longest chain of internal dependencies: from the expression of a column to the column, and to its table.
+const OWNERS_MAX: usize = 2;
 
-/// An object that DROP can remove, by its number.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Object {
-    Schema(u32),
-    Extension(u32),
-    /// A table, view or sequence.
-    Relation(u32),
-    Type(u32),
-    /// The type of arrays of a type. It has no descriptor of its own.
-    ArrayOf(u32),
-    /// The type of the rows of a table.
-    RowOf(u32),
-    /// A field: the composite type and the position.
-    Field(u32, u16),
-    /// A constraint of a domain: the OIDs of the domain and of itself.
-    DomainCheck(u32, u32),
-    /// A column: the table and the ordinal.
-    Column(u32, u16),
-    /// The default of a column.
-    Default(u32, u16),
-    /// A foreign key: its table, and its own number.
-    ForeignKey(u32, u32),
-    Routine(u32),
-    /// A check, index or trigger: the OIDs of its table and of itself.
-    Part(u32, u32),
-}
-
-impl Object {
-    /// Returns the OID by which definitions name the object.
-    pub(crate) fn oid(self) -> Option<u32> {
-        match self {
-            Self::Relation(oid) | Self::Type(oid) | Self::Routine(oid) => Some(oid),
-            _ => None,
-        }
-    }
-
-    /// Returns the OID of the table that the object is a part of.
-    pub(crate) fn table(self) -> Option<u32> {
-        match self {
-            Self::Column(table, _)
-            | Self::Default(table, _)
-            | Self::ForeignKey(table, _)
-            | Self::Part(table, _) => Some(table),
-            _ => None,
-        }
-    }
-
-    /// The order in which PostgreSQL finds dependent objects is the reverse of this one.
-    fn order(self) -> (u32, u16) {
-        match self {
-            Self::Schema(oid)
-            | Self::Extension(oid)
-            | Self::Relation(oid)
-            | Self::Type(oid)
-            | Self::ForeignKey(_, oid)
-            | Self::DomainCheck(_, oid)
-            | Self::Routine(oid)
-            | Self::Part(_, oid) => (oid, 0),
-            Self::RowOf(oid) | Self::ArrayOf(oid) => (oid + 1, 0),
-            Self::Column(oid, at) | Self::Field(oid, at) | Self::Default(oid, at) => (oid, at + 1),
-        }
+/// The order in which PostgreSQL finds dependent objects is the reverse of this one.
+fn order(object: ObjectAddress) -> (u32, u16) {
+    match object {
+        ObjectAddress::RowOf(oid) | ObjectAddress::ArrayOf(oid) => (oid + 1, 0),
+        ObjectAddress::Column(oid, at)
+        | ObjectAddress::Field(oid, at)
+        | ObjectAddress::Default(oid, at) => (oid, at + 1),
+        _ => (object.oid(), 0),
     }
 }
 
 /// An object to be removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Target {
-    pub(crate) object: Object,
+    pub(crate) object: ObjectAddress,
     /// The object on which it depends. `None` if the statement names it.
-    because: Option<Object>,
+    because: Option<ObjectAddress>,
     /// Whether it is a part of another object, and is removed without a message.
     is_part: bool,
 }
 
 /// Returns the objects to be removed. An object follows those that depend on it.
-pub(crate) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec<Target> {
+pub(crate) fn targets(catalog: &Catalog, database: u32, roots: &[ObjectAddress]) -> Vec<Target> {
     let mut search = Search::new(catalog, database, roots);
     for root in roots {
         search.visit(Target { object: *root, because: None, is_part: false });
     }
-    let Search { mut found, positions, .. } = search;
-    // The columns of a removed table are removed with it.
-    found.retain(|target| match target.object {
-        Object::Field(oid, _) | Object::DomainCheck(oid, _) => {
-            !positions.contains_key(&Object::Type(oid))
-        }
-        other => other.table().is_none_or(|oid| !positions.contains_key(&Object::Relation(oid))),
-    });
+    let mut found = std::mem::take(&mut search.found);
+    found.retain(|target| !search.goes_with_whole(target.object));
+    for target in &mut found {
+        target.is_part |= search.needs_removed_column(target.object);
+    }
     found
 }
 
-/// Returns the objects whose definitions name an object.
-pub(crate) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
-    let search = Search::new(catalog, database, &[]);
-    let mut all = Vec::from_iter(search.users_of(oid).into_iter().map(|(object, _)| object));
-    all.sort_by_key(|object| object.order());
+/// Returns the objects whose expressions, queries or signatures name a type, a sequence or an object of text search.
+pub(crate) fn users(catalog: &Catalog, database: u32, object: ObjectAddress) -> Vec<ObjectAddress> {
+    let oid = object.oid();
+    let mut search = Search::new(catalog, database, &[]);
+    let mut edges = catalog.dependents(database, object);
+    edges.extend(catalog.dependents(database, ObjectAddress::ArrayOf(oid)));
+    edges.retain(|edge| {
+        edge.kind == DependencyKind::Normal && is_removed_alone(catalog, edge.dependent)
+    });
+
+    // Columns, their defaults and typed tables have a type without naming it.
+    let user = |edge: Dependency| match edge.dependent {
+        ObjectAddress::Column(..) => None,
+        ObjectAddress::Relation(table) => {
+            (catalog.table_by_oid(table)?.of_type != Some(oid)).then_some(edge.dependent)
+        }
+        ObjectAddress::Default(table, id) => {
+            let column = catalog.table_or_view(table)?.column_by_id(id)?;
+            let user = search.owner(edge.dependent).unwrap_or(edge.dependent);
+            (column.user_type() != Some(oid) && !is_column_of_partition(catalog, user))
+                .then_some(user)
+        }
+        ObjectAddress::Rule(view) => Some(ObjectAddress::Relation(view)),
+        other => Some(other),
+    };
+    let mut all = Vec::from_iter(edges.into_iter().filter_map(user));
+    all.sort_by_key(|object| (order(*object), *object));
+    all.dedup();
     all
+}
+
+/// False for the dependent objects that DROP leaves to others. The copy in a partition is removed with its original. A policy is
+/// removed after the statement (`policy::remove_unused`), and a publication ignores a dropped schema.
+fn is_removed_alone(catalog: &Catalog, object: ObjectAddress) -> bool {
+    match object {
+        ObjectAddress::Part(_, PartKind::Policy, _) | ObjectAddress::PublishedSchema(..) => false,
+        ObjectAddress::Part(table, _, oid) => {
+            catalog.table_by_oid(table).is_none_or(|table| table.original_of(oid).is_none())
+        }
+        _ => true,
+    }
+}
+
+fn is_column_of_partition(catalog: &Catalog, object: ObjectAddress) -> bool {
+    let ObjectAddress::Column(table, _) = object else { return false };
+    catalog.table_by_oid(table).is_some_and(|table| table.parent.is_some())
 }
 
 struct Search<'a> {
     catalog: &'a Catalog,
     database: u32,
-    mentions: BTreeMap<u32, Mentions<'a>>,
     /// The extension of each object that ALTER EXTENSION has added.
-    members: BTreeMap<Object, Object>,
+    members: BTreeMap<ObjectAddress, ObjectAddress>,
+    /// The results of [`Catalog::stated_by`] so far, ordered by their dependent objects.
+    stated: BTreeMap<u32, Vec<Dependency>>,
     found: Vec<Target>,
     /// The position of each object in `found`.
-    positions: BTreeMap<Object, usize>,
+    positions: BTreeMap<ObjectAddress, usize>,
     /// Objects whose dependent objects are being searched, and those that the statement names.
-    open: BTreeSet<Object>,
+    open: BTreeSet<ObjectAddress>,
 }
 
 impl<'a> Search<'a> {
-    fn new(catalog: &'a Catalog, database: u32, roots: &[Object]) -> Self {
+    fn new(catalog: &'a Catalog, database: u32, roots: &[ObjectAddress]) -> Self {
+        let mut members = BTreeMap::new();
+        for extension in catalog.extensions(database) {
+            let added = catalog.added_to(extension).into_iter();
+            let added = added.filter(|edge| edge.kind == DependencyKind::Member);
+            members.extend(
+                added.map(|edge| (edge.dependent, ObjectAddress::Extension(extension.oid))),
+            );
+        }
         Self {
             catalog,
             database,
-            mentions: mentions::all(catalog, database),
-            members: super::extension::members(catalog, database),
+            members,
+            stated: BTreeMap::new(),
             found: Vec::new(),
             positions: BTreeMap::new(),
             open: roots.iter().copied().collect(),
         }
     }
 
-    /// Returns the tables whose definitions contain an OID.
-    fn tables_with(&self, oid: u32) -> impl Iterator<Item = &'a TableDescriptor> {
-        self.mentions.get(&oid).into_iter().flat_map(|mentions| mentions.tables.iter().copied())
+    /// Returns the objects on which an object has a dependency of one kind.
+    fn referenced(&mut self, object: ObjectAddress, kind: DependencyKind) -> Vec<ObjectAddress> {
+        let catalog = self.catalog;
+        let stated = self.stated.entry(object.whole_oid()).or_insert_with(|| {
+            let mut all = catalog.stated_by(object.whole_oid());
+            all.sort_by_key(|edge| edge.dependent);
+            all
+        });
+        let later = &stated[stated.partition_point(|edge| edge.dependent < object)..];
+        let edges = later.iter().take_while(|edge| edge.dependent == object);
+        let address = |edge: &Dependency| match edge.referenced {
+            Referenced::Address(address) if edge.kind == kind => Some(address),
+            _ => None,
+        };
+        edges.filter_map(address).collect()
+    }
+
+    /// Returns the object without which an object cannot be dropped.
+    fn owner(&mut self, object: ObjectAddress) -> Option<ObjectAddress> {
+        match object {
+            ObjectAddress::Relation(_) => None,
+            // The query of a materialized view needs all its columns.
+            ObjectAddress::Column(oid, _) if self.catalog.query_of(oid).is_some() => {
+                Some(ObjectAddress::Relation(oid))
+            }
+            _ => self.referenced(object, DependencyKind::Internal).pop(),
+        }
+    }
+
+    /// Returns the last of the chain of its owners, or the object itself.
+    fn outermost(&mut self, object: ObjectAddress) -> ObjectAddress {
+        (0..OWNERS_MAX).fold(object, |inner, _| self.owner(inner).unwrap_or(inner))
+    }
+
+    /// Whether the removal of a table or type also removes a found part. A partition loses a column with its table.
+    fn goes_with_whole(&self, object: ObjectAddress) -> bool {
+        let whole = match object {
+            ObjectAddress::Field(oid, _) | ObjectAddress::DomainCheck(oid, _) => {
+                Some(ObjectAddress::Type(oid))
+            }
+            _ => object.table().map(ObjectAddress::Relation),
+        };
+        whole.is_some_and(|whole| self.positions.contains_key(&whole))
+            || is_column_of_partition(self.catalog, object)
+    }
+
+    /// Whether an object is a default, an index or a constraint of a column that is removed.
+    fn needs_removed_column(&mut self, object: ObjectAddress) -> bool {
+        object.table().is_some()
+            && (self.referenced(object, DependencyKind::Automatic).iter())
+                .any(|column| self.positions.contains_key(column))
     }
 
     /// Adds an object after its dependent objects. The depth of the recursion is that of the search for views on views,
@@ -164,13 +207,12 @@ impl<'a> Search<'a> {
         if !self.open.insert(target.object) && target.because.is_some() {
             return;
         }
-        let mut dependent = self.dependent(target.object);
-        dependent.sort_by_key(|(object, _)| std::cmp::Reverse(object.order()));
-        for (object, is_part) in dependent {
-            // A part of a range type is removed only with that type.
-            let whole =
-                object.oid().and_then(|oid| self.catalog.range_of_part(oid)).filter(|_| !is_part);
-            let object = whole.map_or(object, Object::Type);
+        let mut edges = self.dependents(target.object);
+        edges.sort_by_key(|edge| std::cmp::Reverse(order(edge.dependent)));
+        for edge in edges {
+            // An internal part is removed only with its owner.
+            let is_part = edge.kind != DependencyKind::Normal;
+            let object = if is_part { edge.dependent } else { self.outermost(edge.dependent) };
             // So is a member of an extension.
             let extension =
                 self.members.get(&object).filter(|extension| !self.open.contains(extension));
@@ -185,350 +227,127 @@ impl<'a> Search<'a> {
         self.found.push(target);
     }
 
-    /// Returns the objects that depend directly on an object, and whether each is a part of it.
-    fn dependent(&self, object: Object) -> Vec<(Object, bool)> {
+    /// Returns the dependencies that a DROP of an object follows.
+    fn dependents(&self, object: ObjectAddress) -> Vec<Dependency> {
+        let catalog = self.catalog;
+        let mut edges = catalog.dependents(self.database, object);
         match object {
-            Object::Schema(oid) => self.in_schema(oid),
-            Object::Extension(oid) => self.of_extension(oid),
-            Object::Relation(oid) => {
-                // Begin with the users. A constraint trigger that names the relation in FROM is a part of it, as are partitions.
-                let mut found = self.users_of(oid);
-                found
-                    .iter_mut()
-                    .for_each(|(user, is_part)| *is_part |= self.is_trigger_from(*user, oid));
-                found.extend(
-                    self.catalog
-                        .table_by_oid(oid)
-                        .into_iter()
-                        .flat_map(|table| table.partitions())
-                        .map(|part| (Object::Relation(part.oid), true)),
-                );
-                // The types and fields that contain a stored row type depend on that type, not on the relation.
-                found.retain(|dependent| {
-                    !matches!(dependent.0, Object::Field(..) | Object::Type(_))
-                        || !self.catalog.is_stored_type(oid)
-                });
-                found
-                    .extend(self.catalog.is_stored_type(oid).then_some((Object::RowOf(oid), true)));
-                // Add the children, the foreign keys that refer to the table or its ancestors, and the owned sequences.
-                found.extend(
-                    self.catalog.child_tables(oid).map(|child| (Object::Relation(child), false)),
-                );
-                let above = self
-                    .catalog
-                    .table_by_oid(oid)
-                    .into_iter()
-                    .flat_map(|table| self.catalog.ancestors(table));
-                let others = above
-                    .filter(|ancestor| {
-                        ancestor.oid == oid || !self.open.contains(&Object::Relation(ancestor.oid))
-                    })
-                    .flat_map(|ancestor| self.catalog.references_to(ancestor.oid));
-                found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
-                    (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
-                }));
-                found.extend(
-                    self.catalog
-                        .sequences_of(oid)
-                        .map(|sequence| (Object::Relation(sequence.oid), true)),
-                );
-                found
-            }
-            Object::Type(oid) => {
-                let mut found = self.users_of(oid);
-                // A range type, its multirange type and their constructors are parts of each other.
-                let whole = self.catalog.range_of_part(oid).unwrap_or(oid);
-                for (user, is_part) in &mut found {
-                    *is_part |=
-                        user.oid().and_then(|oid| self.catalog.range_of_part(oid)) == Some(whole);
-                }
-                found.push((Object::ArrayOf(oid), true));
-                let typed = self.tables_with(oid).filter(|table| table.of_type == Some(oid));
-                found.extend(typed.map(|table| (Object::Relation(table.oid), false)));
-                found.extend(self.columns_of(oid, false));
-                found
-            }
-            Object::ArrayOf(oid) => self.columns_of(oid, true),
-            Object::RowOf(oid) => {
-                let types = self.types_with(oid).into_iter().map(|user_type| (user_type, false));
-                types
-                    .chain(self.columns_of(oid, false))
-                    .chain([(Object::ArrayOf(oid), true)])
-                    .collect()
-            }
-            Object::Routine(oid) => [self.users_of(oid), self.columns_of(oid, false)].concat(),
-            Object::Part(table, oid) => self.keys_on(table, oid),
-            Object::Field(..)
-            | Object::DomainCheck(..)
-            | Object::Column(..)
-            | Object::Default(..)
-            | Object::ForeignKey(..) => Vec::new(),
-        }
-    }
-
-    /// Whether an object is a constraint trigger with a table in FROM. It is removed with that table.
-    fn is_trigger_from(&self, object: Object, from: u32) -> bool {
-        let Object::Part(table, oid) = object else { return false };
-        let mut triggers = self
-            .catalog
-            .table_by_oid(table)
-            .into_iter()
-            .flat_map(|descriptor| &descriptor.triggers);
-        triggers.any(|trigger| trigger.oid == oid && trigger.clauses.referenced == Some(from))
-    }
-
-    /// Returns the foreign keys that need an index of a table.
-    fn keys_on(&self, table: u32, index: u32) -> Vec<(Object, bool)> {
-        let keys =
-            self.catalog.references_to(table).iter().map(|(referring_table, at)| {
-                (referring_table.oid, &referring_table.foreign_keys[*at])
-            });
-        keys.filter(|reference| reference.1.index == index)
-            .map(|(referring_oid, key)| (Object::ForeignKey(referring_oid, key.oid), false))
-            .collect()
-    }
-
-    fn of_extension(&self, oid: u32) -> Vec<(Object, bool)> {
-        let Some(extension) =
-            self.catalog.extensions(self.database).find(|extension| extension.oid == oid)
-        else {
-            return Vec::new();
-        };
-        let declared = extension
-            .dependents
-            .iter()
-            .filter_map(|oid| super::extension::declared(self.catalog, self.database, *oid));
-        let members =
-            self.members.iter().filter(|membership| *membership.1 == Object::Extension(oid));
-        let declared = declared.chain(members.map(|membership| *membership.0));
-        let users = super::extension::dependents(self.catalog, extension).into_iter();
-        users.map(|user| (user, false)).chain(declared.map(|user| (user, true))).collect()
-    }
-
-    fn in_schema(&self, oid: u32) -> Vec<(Object, bool)> {
-        let mut schemas = self.catalog.schemas(self.database);
-        let Some(schema) = schemas.find(|schema| schema.oid == oid) else { return Vec::new() };
-        let relations = self.catalog.relations(self.database).filter(|relation| {
-            relation.schema() == schema.name && !matches!(relation, Relation::Index(..))
-        });
-        let types = self.catalog.types(self.database).map(|known| &known.descriptor.definition);
-        let types = types.filter(|definition| definition.schema == schema.name);
-        let relations = relations.map(|relation| (Object::Relation(relation.oid()), false));
-        let routines = self
-            .catalog
-            .routines(self.database)
-            .filter(|routine| routine.schema == schema.name)
-            .map(|routine| (Object::Routine(routine.oid), false));
-        let statistics = self
-            .catalog
-            .statistics_objects(self.database)
-            .filter(|statistics| statistics.1.schema == Some(oid));
-        let extensions = self.catalog.extensions(self.database);
-        let extensions = extensions.filter(|extension| extension.schema == schema.name);
-        relations
-            .chain(extensions.map(|extension| (Object::Extension(extension.oid), false)))
-            .chain(routines)
-            .chain(
-                statistics
-                    .map(|(table, statistics)| (Object::Part(table.oid, statistics.oid), false)),
-            )
-            .chain(types.map(|definition| (Object::Type(definition.oid), false)))
-            .collect()
-    }
-
-    /// Returns the objects whose definitions name an object.
-    fn users_of(&self, oid: u32) -> Vec<(Object, bool)> {
-        let mut found = Vec::new();
-
-        // Collect the views, routines and types.
-        if let Some(mentions) = self.mentions.get(&oid) {
-            found.extend(mentions.queries.iter().copied().map(Object::Relation));
-            found.extend(mentions.routines.iter().copied().map(Object::Routine));
-        }
-        found.extend(self.types_with(oid));
-        for table in self.tables_with(oid).filter(|table| table.oid != oid) {
-            // The parts and the default of a column of a dropped type are removed with the column.
-            for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| {
-                column.user_type() != Some(oid) && !(column.is_computed() && table.parent.is_some())
-            }) {
-                if column.default.iter().flat_map(|default| default.uses()).any(|used| used == oid)
-                {
-                    found.push(if column.is_computed() {
-                        Object::Column(table.oid, ordinal(at))
-                    } else {
-                        Object::Default(table.oid, ordinal(at))
-                    });
+            // A foreign key that refers to a partitioned table needs all its partitions.
+            ObjectAddress::Relation(oid) => {
+                let tables = catalog.table_by_oid(oid).into_iter();
+                let ancestors = tables.flat_map(|table| catalog.ancestors(table).skip(1));
+                for ancestor in ancestors.map(|table| ObjectAddress::Relation(table.oid)) {
+                    if !self.open.contains(&ancestor) {
+                        let keys =
+                            catalog.references_to(ancestor.oid()).iter().map(|(table, at)| {
+                                ObjectAddress::Part(
+                                    table.oid,
+                                    PartKind::ForeignKey,
+                                    table.foreign_keys[*at].oid,
+                                )
+                            });
+                        edges.extend(
+                            keys.map(|key| Dependency::new(key, DependencyKind::Normal, object)),
+                        );
+                    }
                 }
             }
-            found.extend(
-                table
-                    .parts()
-                    .filter(|(part_oid, .., uses)| {
-                        uses.contains(&oid) && table.original_of(*part_oid).is_none()
-                    })
-                    .map(|part| Object::Part(table.oid, part.0)),
-            );
-            let mut of_key = mentions::of_partition_key(table);
-            found.extend(of_key.any(|used| used == oid).then_some(Object::Relation(table.oid)));
-        }
-
-        // The users of an array type also depend on its element type.
-        let of_array = self.array_of(oid).map(|array| self.users_of(array)).unwrap_or_default();
-        found.into_iter().map(|object| (object, false)).chain(of_array).collect()
-    }
-
-    /// Returns the types that name an object. Of a composite type it returns the fields, and of a domain the constraints.
-    fn types_with(&self, oid: u32) -> Vec<Object> {
-        let mut found = Vec::new();
-        for descriptor in self.mentions.get(&oid).into_iter().flat_map(|mentions| &mentions.types) {
-            let TypeShape::Composite(fields) = &descriptor.shape else {
-                let mut bare = (*descriptor).clone();
-                let mut checks = Vec::new();
-                if let TypeShape::Domain(domain) = &mut bare.shape {
-                    checks = std::mem::take(&mut domain.checks);
-                }
-                checks.retain(|check| check.expr.uses().any(|used| used == oid));
-                found.extend(
-                    checks
-                        .iter()
-                        .map(|check| Object::DomainCheck(descriptor.definition.oid, check.oid)),
+            ObjectAddress::Extension(oid) => {
+                let users =
+                    super::extension::users_in_texts(catalog, self.database, oid).into_iter();
+                edges.extend(
+                    users.map(|user| Dependency::new(user, DependencyKind::Normal, object)),
                 );
-                found.extend(
-                    bare.uses().contains(&oid).then_some(Object::Type(descriptor.definition.oid)),
-                );
-                continue;
-            };
-            for (at, (_, ty)) in fields.iter().enumerate() {
-                let rules = descriptor.field_rules.get(at).copied().unwrap_or_default();
-                if [rules.domain.or(ty.user_oid()), rules.collation].contains(&Some(oid)) {
-                    found.push(Object::Field(descriptor.definition.oid, ordinal(at)));
-                }
             }
+            _ => {} // the graph has all
         }
-        found
-    }
-
-    /// Returns the OID of a type's arrays. Definitions contain it for an array of a domain.
-    fn array_of(&self, oid: u32) -> Option<u32> {
-        Some(self.catalog.type_by_oid(oid)?.descriptor.definition.array_oid)
-            .filter(|array_oid| *array_oid != oid)
-    }
-
-    fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
-        let array = self.array_of(oid).filter(|_| is_array);
-        let mut found = Vec::new();
-        let tables = [oid].into_iter().chain(array).flat_map(|type_oid| self.tables_with(type_oid));
-        let is_table = |oid| self.catalog.table_by_oid(oid).is_some();
-        for table in tables.filter(|table| table.parent.is_none() && is_table(table.oid)) {
-            let columns = table.columns.iter().enumerate().filter(|(_, column)| {
-                !is_array && column.tuning.collation == Some(oid)
-                    || column.user_type() == Some(oid)
-                        && is_array
-                            == (column.rules.domain.is_none() && column.ty.element().is_some())
-                    || array.is_some() && column.rules.domain == array
-            });
-            let is_key = |at| {
-                table
-                    .partitioning
-                    .iter()
-                    .any(|partitioning| partitioning.key.ordinals(table).any(|key| key == at))
-            };
-            found.extend(columns.map(|(at, _)| {
-                (
-                    if is_key(at)
-                        || table.materialized.is_some() && self.catalog.routine(oid).is_some()
-                    {
-                        Object::Relation(table.oid)
-                    } else {
-                        Object::Column(table.oid, ordinal(at))
-                    },
-                    false,
-                )
-            }));
-        }
-        found
+        edges.retain(|edge| is_removed_alone(catalog, edge.dependent));
+        edges
     }
 }
 
-fn ordinal(at: usize) -> u16 {
-    u16::try_from(at).unwrap_or(u16::MAX)
+/// Returns the name of a constraint or trigger.
+fn part_name(table: &TableDescriptor, oid: u32) -> Option<&str> {
+    let all = (table.checks.iter().map(|check| (check.oid, &check.name)))
+        .chain(table.indexes.iter().map(|index| (index.oid, &index.name)))
+        .chain(table.foreign_keys.iter().map(|key| (key.oid, &key.name)))
+        .chain(table.triggers.iter().map(|trigger| (trigger.oid, &trigger.name)));
+    all.into_iter().find(|(part, _)| *part == oid).map(|(_, name)| name.as_str())
 }
 
 /// Returns what PostgreSQL calls an object in messages.
-pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: Object) -> String {
+pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: ObjectAddress) -> String {
     // Names are shown as by a cast to `regclass` or `regtype`, or as the OID if there is none.
     let name = |ty: &DataType, oid: u32| {
         let shown = shardforge_pg_catalog::name_of(context, ty, oid);
         shown.unwrap_or_else(|| oid.to_string())
     };
-    let word = |oid: u32| if catalog.view_by_oid(oid).is_some() { "view" } else { "table" };
-    let column = |table: u32, at: u16| {
-        let column = catalog.table_or_view(table).and_then(|t| t.columns.get(usize::from(at)));
-        let column = column.map_or("", |column| column.name.as_str());
-        format!("column {column} of {} {}", word(table), name(&DataType::Regclass, table))
+    let relation = |oid: u32| {
+        let kind = catalog.relation_by_oid(oid).map_or("relation", names::kind_of);
+        format!("{kind} {}", name(&DataType::Regclass, oid))
+    };
+    let column = |table: u32, id: u16| {
+        let column = catalog.table_or_view(table).and_then(|table| table.column_by_id(id));
+        format!("column {} of {}", column.map_or("", |column| &column.name), relation(table))
     };
     match object {
-        Object::Schema(oid) => format!("schema {}", name(&DataType::Regnamespace, oid)),
-        Object::Extension(oid) => {
+        ObjectAddress::Schema(oid) => format!("schema {}", name(&DataType::Regnamespace, oid)),
+        ObjectAddress::Extension(oid) => {
             let extension = catalog
                 .extensions(context.facts.database.oid)
                 .find(|extension| extension.oid == oid);
             format!("extension {}", extension.map_or("", |extension| &extension.name))
         }
-        Object::Field(oid, at) => {
+        ObjectAddress::Relation(oid)
+        | ObjectAddress::Rule(oid)
+        | ObjectAddress::Part(_, PartKind::Index, oid) => relation(oid),
+        ObjectAddress::Column(table, id) => column(table, id),
+        ObjectAddress::Default(table, id) => format!("default value for {}", column(table, id)),
+        ObjectAddress::Part(_, PartKind::Statistics, oid) => {
+            super::statistics::shown(scope(context, catalog), oid)
+        }
+        ObjectAddress::Part(table, kind, oid) => {
+            let word = if kind == PartKind::Trigger { "trigger" } else { "constraint" };
+            let part = catalog.table_or_view(table).and_then(|table| part_name(table, oid));
+            format!("{word} {} on {}", part.unwrap_or_default(), relation(table))
+        }
+        ObjectAddress::RowOf(oid) | ObjectAddress::Type(oid) => {
+            format!("type {}", name(&DataType::Regtype, oid))
+        }
+        ObjectAddress::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
+        ObjectAddress::Field(oid, at) => {
             let field = field_name(catalog, oid, at).map(|names| names.1.text).unwrap_or_default();
             format!("column {field} of composite type {}", name(&DataType::Regtype, oid))
         }
-        Object::DomainCheck(domain, oid) => {
-            format!(
-                "constraint {}",
-                check_name(catalog, domain, oid).map(|names| names.1.text).unwrap_or_default()
-            )
+        ObjectAddress::DomainCheck(domain, oid) => {
+            let check = check_name(catalog, domain, oid).map(|names| names.1.text);
+            format!("constraint {}", check.unwrap_or_default())
         }
-        Object::RowOf(oid) | Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
-        Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
-        Object::Column(table, at) => column(table, at),
-        Object::Routine(oid) => catalog
-            .routine(oid)
-            .map(|routine| match (routine.kind(), &routine.parameters[..]) {
-                ("cast", [from, to]) => format!("cast from {} to {}", from.ty, to.ty),
-                ("operator", _) => {
-                    format!("operator {}", routine_signature(context, routine).replacen('"', "", 2))
-                }
-                (kind, _) if routine.form.linguistic_kind().is_some() => format!(
-                    "{kind} {}",
-                    shardforge_pg_catalog::scope(context, catalog)
-                        .qualified(&routine.schema, &routine.name)
-                ),
-                _ => format!("function {}", routine_signature(context, routine)),
+        ObjectAddress::Routine(oid) => {
+            let signature = catalog.routine(oid).map(|routine| routine_signature(context, routine));
+            format!("function {}", signature.unwrap_or_default())
+        }
+        ObjectAddress::Operator(oid) => {
+            format!("operator {}", name(&DataType::Reg(REGOPERATOR), oid))
+        }
+        ObjectAddress::Cast(oid) => {
+            let types = catalog.defined::<CastDescriptor>(oid).map(|cast| cast.declared_oids());
+            let [from, to] = types.unwrap_or_default().map(|ty| name(&DataType::Regtype, ty));
+            format!("cast from {from} to {to}")
+        }
+        ObjectAddress::Collation(oid)
+        | ObjectAddress::Configuration(oid)
+        | ObjectAddress::Dictionary(oid) => {
+            catalog.summary(oid).map_or_else(String::new, |summary| {
+                let name = scope(context, catalog).qualified(summary.schema, summary.name);
+                format!("{} {name}", summary.word)
             })
-            .unwrap_or_default(),
-        Object::Part(table, oid) => match catalog
-            .table_or_view(table)
-            .and_then(|table| table.parts().find(|part| part.0 == oid))
-        {
-            Some((_, "statistics object", ..)) => {
-                super::statistics::shown(shardforge_pg_catalog::scope(context, catalog), oid)
-            }
-            Some((_, kind, part_name, _)) if kind != "index" => {
-                format!(
-                    "{kind} {part_name} on {} {}",
-                    word(table),
-                    name(&DataType::Regclass, table)
-                )
-            }
-            _ => format!("index {}", name(&DataType::Regclass, oid)),
-        },
-        Object::Default(table, at) => format!("default value for {}", column(table, at)),
-        Object::ForeignKey(table, oid) => {
-            let keys =
-                catalog.table_by_oid(table).map_or(&[][..], |table| table.foreign_keys.as_slice());
-            let key = keys.iter().find(|key| key.oid == oid).map_or("", |key| key.name.as_str());
-            format!("constraint {key} on table {}", name(&DataType::Regclass, table))
         }
-        Object::Relation(oid) => {
-            let kind = catalog.relation_by_oid(oid).map_or("relation", names::kind_of);
-            format!("{kind} {}", name(&DataType::Regclass, oid))
+        // DROP neither finds nor names these.
+        ObjectAddress::Publication(_)
+        | ObjectAddress::PublishedSchema(..)
+        | ObjectAddress::BuiltIn { .. } => {
+            format!("object {}", object.oid())
         }
     }
 }
@@ -537,13 +356,16 @@ pub(crate) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
 pub(crate) fn check_whole(
     context: &ExecContext,
     catalog: &Catalog,
-    roots: &[Object],
+    roots: &[ObjectAddress],
 ) -> Result<(), SqlError> {
-    let members = super::extension::members(catalog, context.facts.database.oid);
+    let mut search = Search::new(catalog, context.facts.database.oid, roots);
     for root in roots {
-        let whole = root.oid().and_then(|oid| catalog.range_of_part(oid)).map(Object::Type);
-        let whole = whole.or(members.get(root).copied());
-        if let Some(whole) = whole.filter(|whole| !roots.contains(whole)) {
+        let owner = match root {
+            ObjectAddress::Type(_) | ObjectAddress::Routine(_) => Some(search.outermost(*root)),
+            _ => None,
+        };
+        let whole = owner.filter(|owner| owner != root).or(search.members.get(root).copied());
+        if let Some(whole) = whole.filter(|whole| !search.open.contains(whole)) {
             let [part, whole] = [*root, whole].map(|object| describe(context, catalog, object));
             let message = format!("cannot drop {part} because {whole} requires it");
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)

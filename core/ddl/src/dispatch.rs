@@ -101,7 +101,7 @@ async fn authorized(
     }
     let tag = performed?;
     if statement.properties().tag.starts_with("CREATE") {
-        context.named_objects.borrow_mut().push(context.facts.user.oid); // the owner
+        context.named_roles.borrow_mut().push(context.facts.user.oid); // the owner
     }
     Box::pin(super::foreign_key::fence_referring(context)).await?;
     object_locks::named_objects(context, &before).await?;
@@ -247,7 +247,9 @@ async fn object(
 ) -> Result<String, SqlError> {
     match statement {
         ObjectStatement::CreateRoutine(create) => routine::create(create, context).await?,
-        ObjectStatement::AlterRoutine(name, how) => routine::alter(name, how, context).await?,
+        ObjectStatement::AlterRoutine(name, how) => {
+            super::defined::alter(name, how, context).await?
+        }
         ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
         ObjectStatement::Linguistic(linguistic_statement) => {
             Box::pin(super::linguistic::run(linguistic_statement, context)).await?
@@ -256,7 +258,7 @@ async fn object(
         ObjectStatement::Extension(name, how) => extension::alter(name, how, context).await?,
         ObjectStatement::DefineRoutine(definition) => define::create(definition, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
-            routine::drop(names, options, context).await?
+            super::defined::drop(names, options, context).await?
         }
         ObjectStatement::CreateTrigger(create) => trigger::create(create, context).await?,
         ObjectStatement::RenameTrigger(name, on, to) => {

@@ -140,7 +140,6 @@ pub(crate) async fn field_type(
         .as_ref()
         .map(|collation_name| super::collation::named(collation_name, &ty, context))
         .transpose()?;
-    context.named_objects.borrow_mut().extend(rules.collation);
     check_nesting(&ty)?;
     names::hold_type(context, rules.domain.or(ty.user_oid())).await.map(|()| (ty, rules))
 }

@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use crate::alter_composite::change_field;
 use crate::change::TableChange;
-use crate::depend::{self, Object, Target};
+use crate::defined::{self, Removable};
+use crate::depend::{self, Target};
 use crate::drop_index::drop_index;
 use crate::lock::{BINDS_MAX, LOOKUP_ROWS};
 use crate::{comment, database, foreign_key, lock, names, schema};
@@ -17,11 +18,9 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{AttributeChange, DomainChange, Drop, Name, ObjectKind, ObjectName};
 use shardforge_pg_catalog as pg_catalog;
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
-use shardforge_planner::catalog::objects::{
-    ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
-};
-use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::objects::{SchemaDescriptor, TypeShape, ViewDescriptor};
 use shardforge_planner::catalog::security::AccessControl;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::system_table::SystemTable;
@@ -82,7 +81,7 @@ pub(crate) async fn drop_objects(
             depend::report(context, &catalog, &targets, false)?;
         }
         // A table gets the lock of its OID after the wait for its users.
-        let oids = targets.iter().filter_map(|target| target.object.oid());
+        let oids = targets.iter().filter_map(named_oid);
         let (tables, others): (Vec<_>, _) =
             oids.partition(|oid| catalog.table_by_oid(*oid).is_some());
         for table in tables.iter().filter_map(|oid| catalog.table_by_oid(*oid)) {
@@ -116,6 +115,14 @@ pub(crate) async fn drop_objects(
     Err(TxnError::Serialization("other transactions changed the object too often").into())
 }
 
+/// Returns the OID by which definitions name a target, if they can.
+fn named_oid(target: &Target) -> Option<u32> {
+    let object = target.object;
+    let is_named = object.is_defined()
+        || matches!(object, ObjectAddress::Relation(_) | ObjectAddress::Type(_));
+    is_named.then(|| object.oid())
+}
+
 /// Waits for the new definitions that name these objects, and keeps further ones waiting.
 pub(crate) async fn exclude_references(
     context: &ExecContext,
@@ -130,23 +137,19 @@ pub(crate) async fn exclude_references(
 
 /// Drops a view or routine and all that depends on it, if it still exists.
 pub(crate) async fn cascade_to(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
-    let locate = |catalog: &Catalog| {
-        let found = catalog.relation_by_oid(oid).map(|_| Object::Relation(oid));
-        let found = found.or(catalog.routine(oid).map(|_| Object::Routine(oid)));
-        Ok((found.into_iter().collect(), Vec::new()))
-    };
+    let locate = |catalog: &Catalog| Ok((Vec::from_iter(catalog.address(oid)), Vec::new()));
     Box::pin(drop_objects(&locate, true, context)).await
 }
 
 /// Removes temporary objects and all that depend on them, without a message. No other session uses them.
 pub(crate) async fn remove_temporary(
     context: &ExecContext,
-    roots: &[Object],
+    roots: &[ObjectAddress],
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     let targets = depend::targets(&catalog, context.facts.database.oid, roots);
     comment::remove(context, &catalog, &targets).await?;
-    for oid in targets.iter().filter_map(|target| target.object.oid()) {
+    for oid in targets.iter().filter_map(named_oid) {
         let of = (context.facts.database.oid, oid, None);
         if catalog.security.access_controls.get(&of).is_some() {
             super::grant::edit(of, context, |access_control| {
@@ -203,7 +206,7 @@ fn find(
     name: &ObjectName,
     context: &ExecContext,
     catalog: &Catalog,
-) -> Result<Option<Object>, SqlError> {
+) -> Result<Option<ObjectAddress>, SqlError> {
     let database = context.facts.database.oid;
     match kind {
         ObjectKind::Schema => {
@@ -211,12 +214,12 @@ fn find(
             if let Some(schema) = &found {
                 schema::check_removable(schema)?;
             }
-            Ok(found.map(|schema| Object::Schema(schema.oid)))
+            Ok(found.map(|schema| ObjectAddress::Schema(schema.oid)))
         }
         ObjectKind::Extension => {
             let found =
                 catalog.extensions(database).find(|extension| extension.name == name.name().text);
-            Ok(found.map(|extension| Object::Extension(extension.oid)))
+            Ok(found.map(|extension| ObjectAddress::Extension(extension.oid)))
         }
         ObjectKind::Domain | ObjectKind::Type => {
             let found = names::find_type(context, catalog, name)?;
@@ -226,7 +229,7 @@ fn find(
                 let message = format!("\"{name}\" is not a domain");
                 return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
             }
-            Ok(found.map(|known| Object::Type(known.definition.oid)))
+            Ok(found.map(|known| ObjectAddress::Type(known.definition.oid)))
         }
         _ => match (kind, names::find(context, catalog, name)?) {
             // A relation must be of the kind that the statement names.
@@ -234,7 +237,7 @@ fn find(
                 if let Some(Relation::Sequence(sequence)) = found {
                     check_identity(catalog, sequence)?;
                 }
-                Ok(found.map(|relation| Object::Relation(relation.oid())))
+                Ok(found.map(|relation| ObjectAddress::Relation(relation.oid())))
             }
             (_, Some(other)) => Err(wrong_kind(word(kind), other)),
             // A view of `pg_catalog` is not stored as a relation, and cannot be dropped.
@@ -309,19 +312,17 @@ enum Held {
     Table(Locked<TableDescriptor>),
     View(Locked<ViewDescriptor>),
     Sequence(Locked<SequenceDescriptor>),
-    Type(Locked<TypeDescriptor>),
+    /// An object that has only the row of its descriptor.
+    Row(Box<dyn Removable>),
     Schema(Rc<SchemaDescriptor>),
-    Extension(Locked<ExtensionDescriptor>),
     /// A composite type and its field.
     Field((ObjectName, Name)),
     /// A domain and its constraint.
     DomainCheck((ObjectName, Name)),
-    /// Tables that lose the default of a column.
-    /// Or another part of a table, with the descriptor that its ordinal refers to.
-    Part(Rc<TableDescriptor>, Object),
+    /// A column, a default or another part of a table.
+    Part(ObjectAddress),
     /// A default or a trigger of a view.
-    OfView(u32, Object),
-    Routine(Locked<RoutineDescriptor>),
+    OfView(u32, ObjectAddress),
     /// A foreign key: its table, and its own number.
     ForeignKey(u32, u32),
 }
@@ -333,7 +334,7 @@ async fn lock_targets(
     targets: &[Target],
 ) -> Result<Option<Vec<Held>>, SqlError> {
     let all = BTreeSet::from_iter(targets.iter().map(|target| target.object));
-    let is_target = |oid| all.contains(&Object::Relation(oid));
+    let is_target = |oid| all.contains(&ObjectAddress::Relation(oid));
     let is_view = |oid| catalog.view_by_oid(oid).is_some();
     let field = |oid, at| depend::field_name(catalog, oid, at).map(Held::Field);
     let check = |oid, check_oid| depend::check_name(catalog, oid, check_oid).map(Held::DomainCheck);
@@ -341,47 +342,55 @@ async fn lock_targets(
     let mut held = Vec::with_capacity(targets.len());
     for target in targets {
         let locked = match target.object {
-            // Array types and row types have no descriptor of their own.
-            Object::ArrayOf(_) | Object::RowOf(_) => continue,
-            Object::Field(oid, at) => lock::user_type(context, oid).await?.and(field(oid, at)),
-            Object::DomainCheck(oid, check_oid) => {
+            // Array types and row types have no descriptor of their own. The search finds none of the others.
+            ObjectAddress::ArrayOf(_)
+            | ObjectAddress::RowOf(_)
+            | ObjectAddress::Rule(_)
+            | ObjectAddress::Publication(_)
+            | ObjectAddress::PublishedSchema(..)
+            | ObjectAddress::BuiltIn { .. } => continue,
+            ObjectAddress::Field(oid, at) => {
+                lock::user_type(context, oid).await?.and(field(oid, at))
+            }
+            ObjectAddress::DomainCheck(oid, check_oid) => {
                 lock::user_type(context, oid).await?.and(check(oid, check_oid))
             }
-            // These parts are removed with their table.
-            Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
-                if is_target(table) =>
-            {
-                continue;
-            }
-            Object::Default(oid, _) | Object::Part(oid, _) if is_view(oid) => {
+            ObjectAddress::Default(oid, _) | ObjectAddress::Part(oid, ..) if is_view(oid) => {
                 Some(Held::OfView(oid, target.object))
             }
             // A part of a table that stays needs the lock of that table.
-            Object::Column(table, _) | Object::Default(table, _) | Object::Part(table, _) => {
-                lock::table(context, table)
-                    .await?
-                    .map(|table| Held::Part(table.value, target.object))
+            ObjectAddress::Part(table, PartKind::ForeignKey, key) => {
+                lock::table(context, table).await?.map(|_| Held::ForeignKey(table, key))
             }
-            Object::Routine(oid) => {
-                let find = |catalog: &Catalog| Ok(catalog.routine(oid).cloned());
-                lock::bind(context, find).await?.map(Held::Routine)
+            ObjectAddress::Column(table, _)
+            | ObjectAddress::Default(table, _)
+            | ObjectAddress::Part(table, ..) => {
+                lock::table(context, table).await?.map(|_| Held::Part(target.object))
             }
-            Object::Extension(oid) => {
+            ObjectAddress::Routine(_)
+            | ObjectAddress::Operator(_)
+            | ObjectAddress::Cast(_)
+            | ObjectAddress::Collation(_)
+            | ObjectAddress::Configuration(_)
+            | ObjectAddress::Dictionary(_) => {
+                defined::lock_removable(target.object, context).await?.map(Held::Row)
+            }
+            ObjectAddress::Extension(oid) => {
                 let find = |now: &Catalog| {
                     Ok(now.extensions(database).find(|extension| extension.oid == oid).cloned())
                 };
-                lock::bind(context, find).await?.map(Held::Extension)
+                lock::bind(context, find).await?.map(|locked| Held::Row(Box::new(locked)))
             }
-            Object::ForeignKey(table, key) => {
-                lock::table(context, table).await?.map(|_| Held::ForeignKey(table, key))
+            ObjectAddress::Schema(oid) => {
+                match catalog.schemas(database).find(|schema| schema.oid == oid) {
+                    Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
+                    None => None,
+                }
             }
-            Object::Schema(oid) => match catalog.schemas(database).find(|schema| schema.oid == oid)
-            {
-                Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
-                None => None,
-            },
-            Object::Type(oid) => lock::user_type(context, oid).await?.map(Held::Type),
-            Object::Relation(oid) => match catalog.relation_by_oid(oid) {
+            ObjectAddress::Type(oid) => {
+                lock::user_type(context, oid).await?.map(|locked| Held::Row(Box::new(locked)))
+            }
+            ObjectAddress::Relation(oid) => match catalog.relation_by_oid(oid) {
                 Some(Relation::Table(table)) if table.parent.is_some() => {
                     let parent = table
                         .parent
@@ -446,7 +455,7 @@ async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError>
         // The loss of a field, a column or the constraint of a domain gives the tables that store its rows a new version.
         has_changed |= matches!(
             held,
-            Held::Field(_) | Held::DomainCheck(_) | Held::Part(_, Object::Column(..))
+            Held::Field(_) | Held::DomainCheck(_) | Held::Part(ObjectAddress::Column(..))
         );
         match held {
             Held::Table(table) if has_changed => {
@@ -459,7 +468,6 @@ async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError>
 }
 
 async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
-    let txn = &context.open.txn;
     match held {
         Held::Partition(oid, parent) => {
             context.open.catalog_changed();
@@ -473,8 +481,7 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::Table(table) => remove_table(context, table).await,
         Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
         Held::View(view) => remove_locked_view(context, view).await,
-        Held::Type(locked) => Ok(rows::delete(txn, locked).await?),
-        Held::Extension(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Row(locked) => locked.remove(context).await,
         Held::Field((ty, name)) => {
             context.open.catalog_changed();
             Box::pin(change_field(ty, name, &AttributeChange::Drop(true), context))
@@ -488,11 +495,10 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         }
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
-        Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),
         Held::OfView(oid, part) => {
             Box::pin(super::alter_view::remove_part(*oid, *part, context)).await
         }
-        Held::Part(table, part) => Box::pin(remove_part(context, table, *part)).await,
+        Held::Part(part) => Box::pin(remove_part(context, *part)).await,
     }
 }
 
@@ -554,32 +560,24 @@ async fn remove_locked_sequence(
 }
 
 /// The named objects that exist, and the notices about the others.
-type Located = (Vec<Object>, Vec<String>);
+type Located = (Vec<ObjectAddress>, Vec<String>);
 
-async fn remove_part(
-    context: &ExecContext,
-    table: &TableDescriptor,
-    part: Object,
-) -> Result<(), SqlError> {
+async fn remove_part(context: &ExecContext, part: ObjectAddress) -> Result<(), SqlError> {
     context.open.catalog_changed();
-    let Some(locked) = lock::table(context, table.oid).await? else { return Ok(()) };
+    let Some(locked) = lock::table(context, part.whole_oid()).await? else { return Ok(()) };
     let mut change = TableChange::new(context, locked);
-    let name = |at: u16| Name::new(&table.columns[usize::from(at)].name, true, 0);
     match part {
-        Object::Column(..) if table.materialized.is_some() => {
-            return Err(SqlError::unsupported("DROP … CASCADE of a type of a materialized view")
-                .hint("Drop the view first."));
-        }
         // It may have gone with the column of a parent.
-        Object::Column(_, at) if change.new.ordinal(&name(at).text).is_some() => {
-            super::alter_table::drop_column(&mut change, &name(at), true, true).await?
+        ObjectAddress::Column(_, id) if let Some(column) = change.new.column_by_id(id) => {
+            let name = Name::new(&column.name, true, 0);
+            super::alter_table::drop_column(&mut change, &name, true, true).await?
         }
-        Object::Default(_, at) => {
-            if let Some(at) = change.new.ordinal(&name(at).text) {
-                change.new.columns[at].default = None;
+        ObjectAddress::Default(_, id) => {
+            if let Some(column) = change.new.columns.iter_mut().find(|column| column.id == id) {
+                column.default = None;
             }
         }
-        Object::Part(_, oid) => {
+        ObjectAddress::Part(.., oid) => {
             change.new.checks.retain(|check| check.oid != oid);
             change.new.triggers.retain(|trigger| trigger.oid != oid);
             change.new.tuning.statistics.retain(|statistics| statistics.oid != oid);

@@ -2,28 +2,29 @@
 //!
 //! The functions and types of the supported extensions are built in. The row of an extension makes them visible.
 
-use crate::depend::{self, Object};
+use crate::defined::Definable;
+use crate::depend;
 use crate::{authorize, comment, drop, lock, names};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
 use shardforge_parser::{TextPart, respelled};
 use shardforge_pg_catalog::EXTENSIONS;
-use shardforge_planner::bind::repeats_member;
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind, class};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::lookup::extension_of;
-use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeShape};
+use shardforge_planner::catalog::objects::ExtensionDescriptor;
+use shardforge_planner::catalog::operator::OperatorDescriptor;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::stored::{StoredSql, call_key, type_key};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::stored::{Mention, StoredSql, type_key};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;
 use shardforge_value::functions::candidates;
 use shardforge_value::types::DataType;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 pub(crate) async fn create(
     create: &CreateExtension,
@@ -62,8 +63,8 @@ pub(crate) async fn create(
         Some(schema) => schema.text.clone(),
         None => names::schema_for_new(context, &catalog, &names::single(name))?,
     };
-    if let Some(routine) = enter_schema(name, &schema, context).await? {
-        return Err(super::routine::already_exists(&routine));
+    if let Some((_, error)) = enter_schema(name, &schema, context).await? {
+        return Err(error);
     }
 
     // Store the extension with its summary as the comment. The key of the row detects a concurrent CREATE.
@@ -79,21 +80,31 @@ pub(crate) async fn create(
         }
         other => other?,
     }
-    comment::set(comment::EXTENSION, oid, 0, (*summary).to_owned(), context).await
+    comment::set(class::EXTENSION, oid, 0, (*summary).to_owned(), context).await
 }
 
-/// Holds the new schema of an extension. Returns a routine in it that has the name and the argument types of a member.
+/// Holds the new schema of an extension. Returns a routine or operator in it that repeats a member, and the error for that.
 async fn enter_schema(
     extension: &str,
     schema: &str,
     context: &ExecContext,
-) -> Result<Option<Rc<RoutineDescriptor>>, SqlError> {
+) -> Result<Option<(ObjectAddress, SqlError)>, SqlError> {
+    fn repeated<D: Definable>(
+        catalog: &Catalog,
+        database: u32,
+        schema: &str,
+        extension: &str,
+    ) -> Option<(ObjectAddress, SqlError)> {
+        let mut all = catalog.all_defined::<D>(database);
+        let found = all
+            .find(|object| object.summary().schema == schema && object.repeats_member(extension))?;
+        Some((found.summary().address, found.already_exists()))
+    }
     names::hold_schema(context, schema).await?;
     let catalog = context.open.catalog().await?;
-    let mut routines = catalog.routines(context.facts.database.oid);
-    Ok(routines
-        .find(|routine| routine.schema == schema && repeats_member(routine, extension))
-        .cloned())
+    let database = context.facts.database.oid;
+    let routine = repeated::<RoutineDescriptor>(&catalog, database, schema, extension);
+    Ok(routine.or_else(|| repeated::<OperatorDescriptor>(&catalog, database, schema, extension)))
 }
 
 pub(crate) async fn alter(
@@ -146,8 +157,8 @@ pub(crate) async fn alter(
                 )
                 .hint("Remove them with ALTER EXTENSION … DROP first."));
             }
-            if let Some(routine) = enter_schema(&name.text, &to.text, context).await? {
-                let shown = depend::describe(context, &catalog, Object::Routine(routine.oid));
+            if let Some((repeated, _)) = enter_schema(&name.text, &to.text, context).await? {
+                let shown = depend::describe(context, &catalog, repeated);
                 let shown = shown.replacen(&format!("{to}."), "", 1);
                 let message = format!("{shown} already exists in schema \"{to}\"");
                 return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
@@ -159,8 +170,9 @@ pub(crate) async fn alter(
         }
         ExtensionChange::Dependent(.., depends) => {
             // Also drop the entries of objects that no longer exist.
-            new.dependents.retain(|dependent| {
-                Some(*dependent) != object && declared(&catalog, database, *dependent).is_some()
+            let existing = catalog.added_to(&new);
+            new.dependents.retain(|oid| {
+                Some(*oid) != object && existing.iter().any(|edge| edge.dependent.oid() == *oid)
             });
             new.dependents.extend(object.filter(|_| *depends));
         }
@@ -171,28 +183,17 @@ pub(crate) async fn alter(
 }
 
 /// Returns the object with an OID, if its kind can be a member of an extension.
-fn member(catalog: &Catalog, database: u32, oid: u32) -> Option<Object> {
-    match catalog.relation_by_oid(oid) {
+fn member(catalog: &Catalog, database: u32, oid: u32) -> Option<ObjectAddress> {
+    match catalog.address(oid) {
         _ if oid < FIRST_USER_OID => None,
-        Some(Relation::Index(..)) => None,
-        Some(relation) => {
-            (!relation.schema().starts_with("pg_temp_")).then_some(Object::Relation(oid))
-        }
-        None if catalog.routine(oid).is_some() => Some(Object::Routine(oid)),
-        None if catalog.type_by_oid(oid).is_some() => Some(Object::Type(oid)),
-        None => {
-            catalog.schemas(database).any(|schema| schema.oid == oid).then_some(Object::Schema(oid))
-        }
+        Some(ObjectAddress::Part(..)) => None,
+        Some(ObjectAddress::Relation(_)) if catalog.schema_of(oid)?.starts_with("pg_temp_") => None,
+        Some(address) => Some(address),
+        None => catalog
+            .schemas(database)
+            .any(|schema| schema.oid == oid)
+            .then_some(ObjectAddress::Schema(oid)),
     }
-}
-
-/// Returns each object that was added to an extension, with that extension.
-pub(crate) fn members(catalog: &Catalog, database: u32) -> BTreeMap<Object, Object> {
-    let all = catalog.extensions(database).flat_map(|extension| {
-        let objects = extension.members.iter().filter_map(|oid| member(catalog, database, *oid));
-        objects.map(|object| (object, Object::Extension(extension.oid)))
-    });
-    all.collect()
 }
 
 /// Adds or removes a member. The role must own it.
@@ -254,7 +255,7 @@ fn owned(
     let relation =
         |name| names::find(context, catalog, name)?.ok_or_else(|| names::undefined(name));
     let oid = match object {
-        CommentTarget::Routine(name) => super::routine::find(name, context, catalog)?.oid,
+        CommentTarget::Routine(name) => super::defined::find(name, context, catalog)?.oid(),
         CommentTarget::Trigger(name, on) => {
             let table =
                 catalog.table_or_view(relation(on)?.oid()).ok_or_else(|| names::undefined(on))?;
@@ -274,58 +275,29 @@ fn owned(
     authorize::authorize_comment(context, catalog, object, oid).map(|()| oid)
 }
 
-/// Returns an object with DEPENDS ON EXTENSION, if it exists. The copy in a partition stays as long as its original.
-pub(crate) fn declared(catalog: &Catalog, database: u32, oid: u32) -> Option<Object> {
-    let table = match catalog.relation_by_oid(oid) {
-        Some(Relation::Index(table, _)) => table,
-        Some(_) => return Some(Object::Relation(oid)),
-        None if catalog.routine(oid).is_some() => return Some(Object::Routine(oid)),
-        None => catalog.table_of_part(database, oid)?,
+/// Returns the objects whose texts name a function or a type of an extension. A stored text records no built-in objects, so the
+/// graph lacks these dependencies.
+pub(crate) fn users_in_texts(catalog: &Catalog, database: u32, oid: u32) -> Vec<ObjectAddress> {
+    let Some(extension) = catalog.extensions(database).find(|extension| extension.oid == oid)
+    else {
+        return Vec::new();
     };
-    table.original_of(oid).is_none().then_some(Object::Part(table.oid, oid))
-}
-
-/// Returns the objects whose definitions name a type, a function or a kind of index of an extension.
-pub(crate) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> Vec<Object> {
     let members = Members(&extension.name);
-    let database = extension.database;
     let mut all = Vec::new();
     for table in catalog.tables_and_views(database) {
-        members.add_parts(table, catalog, &mut all);
+        members.add_parts(table, &mut all);
     }
     let views = catalog.queries(database).filter(|view| {
         members.are_in(&view.query)
             || view.columns.iter().any(|column| members.has(column.ty.oid()))
     });
-    all.extend(views.map(|view| Object::Relation(view.oid)));
-
-    // Add the routines that use a member in their signature, defaults or body.
+    all.extend(views.map(|view| ObjectAddress::Relation(view.oid)));
     let routines = catalog.routines(database).filter(|routine| {
-        members.has(routine.returns.oid())
-            || routine.form.parts().any(|oid| members.has(oid))
-            || routine.standard_body().is_some_and(|body| members.are_in(&body))
-            || routine.parameters.iter().any(|parameter| {
-                members.has(parameter.ty.oid())
-                    || parameter.default.iter().any(|text| members.are_in(text))
-            })
+        let mut defaults = routine.parameters.iter().flat_map(|parameter| &parameter.default);
+        routine.standard_body().is_some_and(|body| members.are_in(&body))
+            || defaults.any(|text| members.are_in(text))
     });
-    all.extend(routines.map(|routine| Object::Routine(routine.oid)));
-
-    // Add the types that are based on a member. Of a composite type, add only the fields.
-    for descriptor in catalog.types(database).map(|user_type| &user_type.descriptor) {
-        let whole = |ty: &DataType| {
-            members.has(ty.oid()).then_some(Object::Type(descriptor.definition.oid))
-        };
-        match &descriptor.shape {
-            TypeShape::Domain(domain) => all.extend(whole(&domain.base)),
-            TypeShape::Range(range) => all.extend(whole(&range.bound)),
-            TypeShape::Composite(fields) => {
-                let used = fields.iter().zip(0..).filter(|((_, ty), _)| members.has(ty.oid()));
-                all.extend(used.map(|(_, at)| Object::Field(descriptor.definition.oid, at)));
-            }
-            TypeShape::Enum => {}
-        }
-    }
+    all.extend(routines.map(|routine| ObjectAddress::Routine(routine.oid)));
     all
 }
 
@@ -333,23 +305,23 @@ pub(crate) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> 
 pub(crate) fn used_member(
     context: &ExecContext,
     catalog: &Catalog,
-    user: Object,
-    used: Object,
+    user: ObjectAddress,
+    used: ObjectAddress,
 ) -> Option<String> {
     let scope = shardforge_pg_catalog::scope(context, catalog);
     let extension = catalog
         .extensions(scope.database)
-        .find(|extension| used == Object::Extension(extension.oid))?;
+        .find(|extension| used == ObjectAddress::Extension(extension.oid))?;
     let members = Members(&extension.name);
     match user {
-        Object::Column(table, at) => {
-            let ty = &catalog.table_by_oid(table)?.columns.get(usize::from(at))?.ty;
+        ObjectAddress::Column(table, id) => {
+            let ty = &catalog.table_by_oid(table)?.column_by_id(id)?.ty;
             let (element, brackets) =
                 ty.element().map_or((ty.clone(), ""), |element| (element, "[]"));
             let name = scope.qualified(&extension.schema, &element.typname());
             members.has(ty.oid()).then(|| format!("type {name}{brackets}"))
         }
-        Object::Part(table, oid) => {
+        ObjectAddress::Part(table, _, oid) => {
             let table = catalog.table_by_oid(table)?;
             let index = catalog.relation_by_oid(oid)?.index()?;
             let class = index.classes(table).find(|class| members.has(class.oid))?;
@@ -374,7 +346,7 @@ impl Members<'_> {
         let mut is_found = false;
         respelled(&stored.text, &BTreeMap::new(), |part| {
             is_found |= match part {
-                TextPart::Function(name) if !resolved.routines.contains_key(&call_key(name)) => {
+                TextPart::Function(name) if resolved.object(&Mention::call(name)).is_none() => {
                     let all = candidates(&name.name().text);
                     !all.is_empty() && all.iter().all(|def| self.has(def.oid))
                 }
@@ -389,46 +361,30 @@ impl Members<'_> {
         is_found
     }
 
-    fn are_in_index(self, table: &TableDescriptor, index: &IndexDescriptor) -> bool {
+    fn are_in_index(self, index: &IndexDescriptor) -> bool {
         index.options.stored().any(|text| self.are_in(text))
-            || index.classes(table).any(|class| self.has(class.oid))
             || index.options.method_name() == self.0
     }
 
-    /// Adds the parts of a table or view that use them. A partition loses its columns and copies with those of its table.
-    fn add_parts(self, table: &TableDescriptor, catalog: &Catalog, all: &mut Vec<Object>) {
-        let has_type =
-            |at: usize| table.columns.get(at).is_some_and(|column| self.has(column.ty.oid()));
-        if table.partitioning.iter().any(|partitioning| {
-            self.are_in_index(table, &partitioning.key)
-                || partitioning.key.ordinals(table).any(has_type)
-        }) {
-            all.push(Object::Relation(table.oid));
+    /// Adds the parts of a table or view whose texts use them.
+    fn add_parts(self, table: &TableDescriptor, all: &mut Vec<ObjectAddress>) {
+        if table.partitioning.iter().any(|partitioning| self.are_in_index(&partitioning.key)) {
+            all.push(ObjectAddress::Relation(table.oid));
         }
-        let has_own_columns = table.parent.is_none() && catalog.table_by_oid(table.oid).is_some();
-        for (column, at) in table.columns.iter().zip(0..) {
-            let has_default = column.default.iter().any(|text| self.are_in(text));
-            if self.has(column.ty.oid()) || has_default && column.is_computed() {
-                all.extend(has_own_columns.then_some(Object::Column(table.oid, at)));
-            } else if has_default {
-                all.push(Object::Default(table.oid, at));
-            }
-        }
-        let checks =
-            table.checks.iter().filter(|check| self.are_in(&check.expr)).map(|check| check.oid);
-        let indexes = table.indexes.iter().filter(|index| {
-            self.are_in_index(table, index) && !index.ordinals(table).any(has_type)
-        });
+        let columns = table
+            .columns
+            .iter()
+            .filter(|column| column.default.iter().any(|text| self.are_in(text)));
+        all.extend(columns.map(|column| ObjectAddress::Default(table.oid, column.id)));
+        let part = |kind, oid| ObjectAddress::Part(table.oid, kind, oid);
+        let checks = table.checks.iter().filter(|check| self.are_in(&check.expr));
+        all.extend(checks.map(|check| part(PartKind::Constraint, check.oid)));
+        let indexes = table.indexes.iter().filter(|index| self.are_in_index(index));
+        all.extend(indexes.map(|index| part(PartKind::Index, index.oid)));
         let triggers = table
             .triggers
             .iter()
             .filter(|trigger| trigger.condition.iter().any(|text| self.are_in(text)));
-        let parts =
-            checks.chain(indexes.map(|index| index.oid)).chain(triggers.map(|trigger| trigger.oid));
-        all.extend(
-            parts
-                .filter(|oid| table.original_of(*oid).is_none())
-                .map(|oid| Object::Part(table.oid, oid)),
-        );
+        all.extend(triggers.map(|trigger| part(PartKind::Trigger, trigger.oid)));
     }
 }

@@ -110,7 +110,7 @@ fn objects(
                 .map(|relation| (relation.schema(), relation.oid()));
             let routines = catalog
                 .routines(here)
-                .filter(|routine| includes(word, routine.kind()) && routine.form.is_callable())
+                .filter(|routine| includes(word, routine.kind()))
                 .map(|routine| (routine.schema.as_str(), routine.oid));
             let within = relations
                 .chain(routines)
@@ -443,9 +443,7 @@ pub async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError> {
         .into_iter()
         .filter_map(|oid| catalog.secured(here, oid))
         .filter(|object| object.word != "index")
-        .filter(|object| {
-            catalog.routine(object.of.1).is_none_or(|routine| routine.form.is_callable())
-        })
+        .filter(|object| catalog.takes_privileges(object.of.1))
     {
         let stored = |schema| {
             catalog

@@ -325,7 +325,7 @@ fn needed_for_partitions(
         .columns
         .iter()
         .any(|column| old.column_by_id(column.id).is_some_and(|was| was.name != column.name));
-    if how.is_named || renames || keys.any(|text| !text.resolved.routines.is_empty()) {
+    if how.is_named || renames || keys.any(|text| !text.resolved.objects.is_empty()) {
         return Some(Operation::Own);
     }
     let mut triggers = new.triggers.iter().filter(|trigger| !known.contains(&trigger.oid));

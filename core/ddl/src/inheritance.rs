@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::depend::Object;
 use crate::{authorize, lock, names, partition_rules};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
 use shardforge_parser::ast::{AlterTableAction, ColumnChange, ObjectName, Rename, RenamedPart};
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -141,7 +141,7 @@ pub(crate) fn take_orphans(
 }
 
 /// Returns the default of a column in each descendant that loses the column together with a table.
-pub(crate) fn lost_defaults(table: u32, column: &str, catalog: &Catalog) -> Vec<Object> {
+pub(crate) fn lost_defaults(table: u32, column: &str, catalog: &Catalog) -> Vec<ObjectAddress> {
     let mut losing = BTreeSet::from([table]);
     let mut open = vec![table];
     let mut defaults = Vec::new();
@@ -158,7 +158,7 @@ pub(crate) fn lost_defaults(table: u32, column: &str, catalog: &Catalog) -> Vec<
                 && losing.insert(child.oid)
             {
                 open.push(child.oid);
-                defaults.push(Object::Default(child.oid, at as u16));
+                defaults.push(ObjectAddress::Default(child.oid, child.columns[at].id));
             }
         }
     }

@@ -10,6 +10,7 @@ use shardforge_parser::ast::ColumnConstraintKind;
 use shardforge_parser::ast::CreateTable;
 use shardforge_parser::ast::{LikePart, SequenceOptions, TableLike};
 use shardforge_planner::bind::view_as_table;
+use shardforge_planner::catalog::address::class;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
@@ -198,7 +199,7 @@ impl Draft<'_> {
             });
             for (old, new, is_index) in checks.chain(indexes) {
                 // As in PostgreSQL, the comment on the constraint of an index is not copied.
-                let class = super::comment::CLASS;
+                let class = class::RELATION;
                 for comment in self
                     .catalog
                     .comments_on(old)

@@ -1,19 +1,19 @@
-//! CREATE and ALTER of collations and objects of text search. They are stored as routines without parameters.
+//! CREATE and ALTER of collations and objects of text search.
 
-use crate::{collation, names, routine, text_search};
+use crate::{collation, defined, names, text_search};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
     LinguisticAction, LinguisticOption, LinguisticStatement, ObjectName, RoutineKind, RoutineName,
 };
 use shardforge_pg_catalog::scope;
+use shardforge_planner::catalog::address::ObjectAddress;
+use shardforge_planner::catalog::collation::{CollationDescriptor, missing_collation};
 use shardforge_planner::catalog::lookup::CatalogScope;
-use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::routine_form::RoutineForm;
+use shardforge_planner::catalog::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use shardforge_planner::catalog::view_settings::ViewSettings;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_value::types::DataType;
+use shardforge_value::search::configuration::missing_object;
 use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
-use std::rc::Rc;
 
 pub(crate) async fn run(
     statement: &LinguisticStatement,
@@ -40,51 +40,44 @@ pub(crate) async fn run(
     let database = context.facts.database.oid;
     let word = object.kind.words()[0];
     if catalog
-        .routines(database)
-        .any(|routine| (routine.kind(), &routine.schema, &routine.name) == (word, &schema, &name))
+        .summaries(database)
+        .any(|other| (other.word, other.schema, other.name) == (word, &schema, &name))
     {
         let error =
             SqlError::new(sqlstate::DUPLICATE_OBJECT, format!("{word} \"{name}\" already exists"));
         return names::skip_or_fail(context, error, if_not_exists);
     }
 
-    // Define the object, and store it as a routine.
-    let form = match object.kind {
-        RoutineKind::Configuration => text_search::configuration(options, context)?,
-        RoutineKind::Dictionary => text_search::dictionary(options, scope(context, &catalog))?,
-        _ => RoutineForm::Collation(Box::new(collation::define(options, context)?)),
-    };
-    context.named_objects.borrow_mut().extend(form.uses());
+    // Define the object, and store it.
     names::hold_schema(context, &schema).await?;
+    let catalog = context.open.catalog().await?;
     let oid = context.new_number().await?;
     let owner = context.facts.user.oid;
-    let returns = DataType::Void;
-    let (parameters, domain, options, resolved) = Default::default();
-    routine::store(
-        RoutineDescriptor {
-            oid,
-            database,
-            schema,
-            name,
-            owner,
-            parameters,
-            returns,
-            domain,
-            options,
-            resolved,
-            form,
-        },
-        false,
-        context,
-    )
-    .await
+    match object.kind {
+        RoutineKind::Configuration => {
+            let mapping = text_search::configuration(options, context)?;
+            let new = ConfigurationDescriptor { oid, database, schema, name, owner, mapping };
+            defined::insert(&new, context).await
+        }
+        RoutineKind::Dictionary => {
+            let (template, options) = text_search::dictionary(options, scope(context, &catalog))?;
+            let new =
+                DictionaryDescriptor { oid, database, schema, name, owner, template, options };
+            defined::insert(&new, context).await
+        }
+        _ => {
+            let definition = collation::define(options, context)?;
+            let new = CollationDescriptor { oid, database, schema, name, owner, definition };
+            defined::insert(&new, context).await
+        }
+    }
 }
 
-/// Finds an object that a statement changes. Fails with 42704 if there is none, and with 0A000 if it is built in.
-pub(crate) fn find(
+/// Returns the object that a statement changes, or `None` if there is none. Fails with 0A000 if it is built in.
+pub(crate) fn lookup(
     object: &RoutineName,
     scope: CatalogScope<'_>,
-) -> Result<Rc<RoutineDescriptor>, SqlError> {
+) -> Result<Option<ObjectAddress>, SqlError> {
     if let Some(schema) = object
         .name
         .schema()
@@ -92,14 +85,23 @@ pub(crate) fn find(
     {
         return Err(names::no_schema(&schema.text));
     }
-    let oid = match object.kind {
-        RoutineKind::Configuration => scope.search_object(REGCONFIG, &object.name)?,
-        RoutineKind::Dictionary => scope.search_object(REGDICTIONARY, &object.name)?,
-        _ => scope.collation(&object.name)?,
+    let found = match object.kind {
+        RoutineKind::Configuration => scope.find_search_object(REGCONFIG, &object.name),
+        RoutineKind::Dictionary => scope.find_search_object(REGDICTIONARY, &object.name),
+        _ => scope.find_collation(&object.name),
     };
-    scope.catalog.routine(oid).cloned().ok_or_else(|| {
-        SqlError::unsupported(format!("a change of a built-in {}", object.kind.words()[0]))
-    })
+    let built_in =
+        || SqlError::unsupported(format!("a change of a built-in {}", object.kind.words()[0]));
+    found.map(|oid| Ok(scope.catalog.summary(oid).ok_or_else(built_in)?.address)).transpose()
+}
+
+/// Returns the error 42704.
+pub(crate) fn missing(object: &RoutineName) -> SqlError {
+    match object.kind {
+        RoutineKind::Configuration => missing_object(REGCONFIG, &object.name.to_string()),
+        RoutineKind::Dictionary => missing_object(REGDICTIONARY, &object.name.to_string()),
+        _ => missing_collation(&object.name),
+    }
 }
 
 /// Returns the value of an option, if it is given. Fails with 42601 if it has none.

@@ -24,13 +24,17 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::ObjectName;
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::cast::CastDescriptor;
+use shardforge_planner::catalog::collation::CollationDescriptor;
 use shardforge_planner::catalog::descriptor::{
     DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeDescriptor, ViewDescriptor};
+use shardforge_planner::catalog::operator::OperatorDescriptor;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Descriptor;
+use shardforge_planner::catalog::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows::{self, Locked};
 use shardforge_sql::store::table_access::TableAccess;
@@ -58,6 +62,11 @@ impl Lockable for SequenceDescriptor {}
 impl Lockable for TypeDescriptor {}
 impl Lockable for ViewDescriptor {}
 impl Lockable for RoutineDescriptor {}
+impl Lockable for OperatorDescriptor {}
+impl Lockable for CastDescriptor {}
+impl Lockable for CollationDescriptor {}
+impl Lockable for ConfigurationDescriptor {}
+impl Lockable for DictionaryDescriptor {}
 impl Lockable for DatabaseDescriptor {}
 impl Lockable for ExtensionDescriptor {}
 impl Lockable for Principal {}

@@ -107,7 +107,7 @@ pub(crate) fn role(
         let message = format!("role \"{name}\" does not exist");
         SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
     })?;
-    context.named_objects.borrow_mut().push(role.oid);
+    context.named_roles.borrow_mut().push(role.oid);
     Ok(role)
 }
 
@@ -143,12 +143,6 @@ pub(crate) fn check_no_type(
         "A relation has an associated type of the same name, so you must use a name that doesn't \
          conflict with any existing type.",
     ))
-}
-
-/// Whether a view uses a relation or type.
-pub(crate) fn is_used_by(view: &ViewDescriptor, oid: u32) -> bool {
-    view.uses.iter().any(|used| used.oid == oid)
-        || view.query.resolved.literals.keys().any(|(_, ty, _)| *ty == oid)
 }
 
 /// Fails if a name has a schema that does not exist.
@@ -390,7 +384,7 @@ pub(crate) fn skip_or_fail(
     Ok(())
 }
 
-/// Authorizes the use of a user-defined type, and names it for its lock. Fails with 42704 if it was dropped.
+/// Authorizes the use of a user-defined type. Fails with 42704 if it was dropped.
 pub(crate) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
     if open.catalog().await?.row_type(oid).is_some() {
@@ -403,7 +397,6 @@ pub(crate) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result
             Operation::Whole(privilege::USAGE),
             ty.descriptor.definition.oid,
         )?;
-        context.named_objects.borrow_mut().push(ty.descriptor.definition.oid);
     }
     open.catalog().await?.type_by_oid(oid).map(drop).ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))

@@ -4,58 +4,48 @@
 //! the changes that close the table. The commit fails if the locks were lost and the catalog has changed
 //! (`docs/decisions/0470-locks-of-definitions.md`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::lock::{LOOKUP_ROWS, see_dependents, used_oid};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_kv::replica::request::LockMode;
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::standard_domains::is_standard_domain;
-use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
 
-/// Records the objects in a new definition for [`named_objects`], and the domains of `information_schema`.
-pub(crate) fn name_all(context: &ExecContext, text: &StoredSql) {
-    let mut all = context.named_objects.borrow_mut();
-    all.extend(text.uses());
-    all.extend(
-        text.resolved
-            .types
-            .values()
-            .map(|resolved_type| resolved_type.0)
-            .filter(|oid| is_standard_domain(*oid)),
-    );
-}
-
-/// Keeps other transactions from dropping the objects that a statement has named. Fails with 42704 if one has done so.
-/// The statement has begun with the catalog `before`.
+/// Keeps other transactions from dropping the roles that a statement has named, and the objects on which its definitions newly
+/// depend. Fails with 42704 if one has done so. The statement has begun with the catalog `before`.
 pub(crate) async fn named_objects(context: &ExecContext, before: &Catalog) -> Result<(), SqlError> {
-    let named: BTreeSet<u32> =
-        context.named_objects.take().into_iter().filter(|oid| FIRST_USER_OID <= *oid).collect();
+    let our_catalog = context.open.catalog().await?;
+    let oids = context.named_roles.take().into_iter().chain(our_catalog.newly_named(before));
+    let mut named = BTreeMap::new();
+    for oid in BTreeSet::from_iter(oids.filter(|oid| FIRST_USER_OID <= *oid)) {
+        context.tick(1).await;
+        let earlier = describing_row(before, oid).or_else(|| describing_row(before.present(), oid));
+        // No other transaction sees an object that the statement has created.
+        let row = earlier.or_else(|| {
+            describing_row(&our_catalog, oid).filter(|row| !is_written(context, row.key.clone()))
+        });
+        named.extend(row.map(|row| (row.oid, row)));
+    }
     if named.is_empty() {
         return Ok(());
     }
-    let txn = &context.open.txn;
-    let services = &context.services;
-    for oid in &named {
+
+    // Lock the objects, and check that they still exist.
+    for oid in named.keys() {
         context.tick(LOOKUP_ROWS).await;
-        txn.lock_object(*oid, LockMode::KeyShared, context.facts.wait).await?;
+        context.open.txn.lock_object(*oid, LockMode::KeyShared, context.facts.wait).await?;
     }
-    let our_catalog = context.open.catalog().await?;
-    let newest = services.catalog.refresh(&services.source).await?;
-    for oid in named.into_iter().filter(|oid| descriptor(&newest, *oid).is_none()) {
-        let known = [&*our_catalog, before, before.present()]
-            .into_iter()
-            .find_map(|catalog| descriptor(catalog, oid));
-        if let Some((kind, key)) = known
-            && !is_written(context, key)
-        {
-            let message = format!("{kind} {oid} was concurrently dropped");
+    let newest = context.services.catalog.refresh(&context.services.source).await?;
+    for DescribingRow { oid, word, key } in named.into_values() {
+        if describing_row(&newest, oid).is_none() && !is_written(context, key) {
+            let message = format!("{word} {oid} was concurrently dropped");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         }
     }
@@ -94,17 +84,30 @@ fn is_written(context: &ExecContext, key: Key) -> bool {
     !context.open.txn.own_writes(&Span::point(key)).is_empty()
 }
 
-/// Returns the kind of an object, and the key of the row that describes it.
-fn descriptor(catalog: &Catalog, oid: u32) -> Option<(&'static str, Key)> {
-    if let Some(relation) = catalog.relation_by_oid(oid) {
-        let key = match relation {
-            Relation::Table(table) | Relation::Index(table, _) => table.key(),
-            Relation::Sequence(sequence) => sequence.key(),
-            Relation::View(view) => view.key(),
-        };
-        return Some(("relation", key));
+/// The row of the catalog that describes an object.
+struct DescribingRow {
+    /// The OID of the object. For an array type it is that of the elements.
+    oid: u32,
+    /// The word for its kind in messages.
+    word: &'static str,
+    key: Key,
+}
+
+fn describing_row(catalog: &Catalog, oid: u32) -> Option<DescribingRow> {
+    if let Some(role) = catalog.security.roles.get(&oid) {
+        return Some(DescribingRow { oid, word: "role", key: role.key() });
     }
-    let role = catalog.security.roles.get(&oid).map(|role| ("role", role.key()));
-    role.or_else(|| catalog.routine(oid).map(|routine| ("function", routine.key())))
-        .or_else(|| catalog.type_by_oid(oid).map(|ty| ("type", ty.descriptor.key())))
+    let address = catalog.address(oid)?;
+    let (word, key) = match address {
+        ObjectAddress::Type(_) | ObjectAddress::ArrayOf(_) => {
+            ("type", catalog.type_by_oid(oid)?.descriptor.key())
+        }
+        _ if address.is_defined() => (catalog.summary(oid)?.word, catalog.row_of(address)?.1),
+        _ => match catalog.relation_by_oid(oid)? {
+            Relation::Table(table) | Relation::Index(table, _) => ("relation", table.key()),
+            Relation::Sequence(sequence) => ("relation", sequence.key()),
+            Relation::View(view) => ("relation", view.key()),
+        },
+    };
+    Some(DescribingRow { oid: address.oid(), word, key })
 }

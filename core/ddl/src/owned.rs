@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use crate::change::TableChange;
-use crate::depend::Object;
 use crate::large_object::{Sweep, sweep};
 use crate::lock::Lockable;
 use crate::{grant, lock, names, schema};
@@ -11,7 +10,9 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::SecuredKind;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectChange};
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::authorize::{Operation, Reach};
+use shardforge_planner::catalog::defined::SummaryChange;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::security::{AccessControl, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -43,7 +44,9 @@ pub(crate) async fn set_owner(oid: u32, owner: u32, context: &ExecContext) -> Re
     }
     replace(context, |catalog| catalog.view_by_oid(oid), |new| new.owner = owner).await?;
     replace(context, |catalog| catalog.sequence_by_oid(oid), |new| new.owner = owner).await?;
-    replace(context, |catalog| catalog.routine(oid), |new| new.owner = owner).await?;
+    if let Some(address) = context.open.catalog().await?.summary(oid).map(|object| object.address) {
+        return super::defined::change(address, SummaryChange::Owner(owner), context).await;
+    }
     replace(
         context,
         |catalog| catalog.type_by_oid(oid).map(|user_type| &user_type.descriptor),
@@ -158,11 +161,11 @@ pub(crate) async fn remove(
     }
 
     // Drop the objects that the roles own in this database, with their dependents.
-    let root = |Secured { of: (_, oid, _), kind, .. }| match kind {
-        SecuredKind::Table | SecuredKind::Sequence => Some(Object::Relation(oid)),
-        SecuredKind::Routine => Some(Object::Routine(oid)),
-        SecuredKind::Type => Some(Object::Type(oid)),
-        SecuredKind::Schema => Some(Object::Schema(oid)),
+    let root = |catalog: &Catalog, Secured { of: (_, oid, _), kind, .. }| match kind {
+        SecuredKind::Table | SecuredKind::Sequence => Some(ObjectAddress::Relation(oid)),
+        SecuredKind::Routine => catalog.address(oid),
+        SecuredKind::Type => Some(ObjectAddress::Type(oid)),
+        SecuredKind::Schema => Some(ObjectAddress::Schema(oid)),
         SecuredKind::Database | SecuredKind::LargeObject => None,
     };
     let locate = |catalog: &Catalog| {
@@ -173,10 +176,10 @@ pub(crate) async fn remove(
             catalog
                 .all_secured(here)
                 .filter(|object| roles.contains(&object.owner))
-                .filter_map(root)
-                .chain(
-                    statistics.map(|(table, statistics)| Object::Part(table.oid, statistics.oid)),
-                )
+                .filter_map(|object| root(catalog, object))
+                .chain(statistics.map(|(table, statistics)| {
+                    ObjectAddress::Part(table.oid, PartKind::Statistics, statistics.oid)
+                }))
                 .collect(),
             Vec::new(),
         ))
@@ -215,7 +218,7 @@ pub(crate) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
     }));
     let publications = catalog
         .databases()
-        .flat_map(|database| &database.publications)
+        .flat_map(|database| catalog.publications(database.oid))
         .filter(|publication| publication.owner == role.oid);
     let owned = owned.chain(
         publications.map(|publication| format!("owner of publication {}", publication.name)),
@@ -233,7 +236,7 @@ pub(crate) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
 /// Returns the kind and the name of an object. A function has the types of its parameters.
 fn described(catalog: &Catalog, object: &Secured) -> String {
     let oids: Vec<u32> = match (catalog.routine(object.of.1), by_id(FunctionId(object.of.1))) {
-        (Some(routine), _) if routine.form.is_callable() => routine.declared_oids().collect(),
+        (Some(routine), _) => routine.declared_oids().collect(),
         (_, Some(function)) => function.args.to_vec(),
         _ => return format!("{} {}", object.word, object.name),
     };

@@ -8,6 +8,7 @@ use shardforge_parser::ast::{
     AlterTableAction, CreateView, DropOptions, Name, NewPolicy, ObjectName, ObjectStatement,
     PolicyChange, SecurityStatement, SourceExpr, Statement,
 };
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
 use shardforge_planner::catalog::security::{AccessControl, PolicyCondition, RowPolicy};
@@ -225,7 +226,7 @@ pub(crate) async fn remove_unused(
                 .hint("Use DROP ... CASCADE to drop the dependent objects too."));
         } else if old.policies.iter().any(is_broken) || old.lists.keys().any(is_dropped) {
             for policy in old.policies.iter().filter(|policy| is_broken(policy)) {
-                let table = depend::describe(context, &now, depend::Object::Relation(oid));
+                let table = depend::describe(context, &now, ObjectAddress::Relation(oid));
                 let message = format!("drop cascades to policy {} on {table}", policy.name);
                 super::alter_table::notice(context, message);
             }

@@ -25,6 +25,7 @@ use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescripto
 use shardforge_planner::catalog::publication::{PUBLISHED_ACTIONS, Publication, PublicationEntry};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
 
@@ -39,7 +40,7 @@ impl Definition {
     fn find(name: &str, catalog: &Catalog, context: &ExecContext) -> Option<Self> {
         let database = &context.facts.database;
         let publication = catalog
-            .publications(&database.name)
+            .publications(database.oid)
             .iter()
             .find(|publication| publication.name == name)?
             .clone();
@@ -83,7 +84,7 @@ pub(crate) fn authorize(
     // Only its owner may change an existing publication.
     for publication in catalog
         .present()
-        .publications(&database.name)
+        .publications(database.oid)
         .iter()
         .filter(|publication| statement.names.iter().any(|name| name.text == publication.name))
     {
@@ -122,6 +123,7 @@ pub(crate) async fn run(
                 let owner = context.facts.user.oid;
                 let publication = Publication {
                     oid,
+                    database: context.facts.database.oid,
                     name: name.text.clone(),
                     owner,
                     has_all_tables,
@@ -166,7 +168,7 @@ pub(crate) async fn reassign(
         .open
         .catalog()
         .await?
-        .publications(&context.facts.database.name)
+        .publications(context.facts.database.oid)
         .iter()
         .filter(|publication| from.contains(&publication.owner))
     {
@@ -441,23 +443,24 @@ async fn store(
 ) -> Result<(), SqlError> {
     let locked = lock_database(context).await?;
     let open = &context.open;
+    let database = &locked.value;
 
-    // Replace the publication in the descriptor of its database.
-    let mut database = (*locked.value).clone();
-    database.publications.retain(|publication| publication.oid != old.publication.oid);
+    // The name must be free, and the number of publications is limited.
     if let Some(Definition { publication, .. }) = new {
-        if database.publications.iter().any(|other| other.name == publication.name) {
+        let catalog = open.catalog().await?;
+        let all = catalog.publications(database.oid).iter();
+        let others = Vec::from_iter(all.filter(|other| other.oid != old.publication.oid));
+        if others.iter().any(|other| other.name == publication.name) {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,
                 format!("publication \"{}\" already exists", publication.name),
             ));
-        } else if limit::PUBLICATIONS_MAX <= database.publications.len() {
+        } else if limit::PUBLICATIONS_MAX <= others.len() {
             return Err(SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 "the database has too many publications",
             ));
         }
-        database.publications.push(publication.clone());
     }
 
     // Find the tables whose entry changes. If the database records changes, also find those whose
@@ -502,7 +505,19 @@ async fn store(
         }
         rows::replace(&open.txn, locked, &table).await?;
     }
-    rows::replace(&open.txn, &locked, &database).await?;
+
+    // Write the rows. That of the database orders the change with all others, even if a lock is lost.
+    let wait = context.facts.wait;
+    if old.publication.oid != 0
+        && new.is_none_or(|new| new.publication.name != old.publication.name)
+    {
+        rows::remove(&open.txn, Publication::TABLE, old.publication.key(), wait).await?;
+    }
+    if let Some(Definition { publication, .. }) = new {
+        rows::put(&open.txn, Publication::TABLE, publication.key(), publication.encode(), wait)
+            .await?;
+    }
+    rows::replace(&open.txn, &locked, database).await?;
     open.catalog_changed();
     Ok(())
 }

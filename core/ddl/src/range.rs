@@ -200,7 +200,6 @@ fn difference(
     if let Some(routine) = facts.catalog.routine(oid) {
         authorize::authorize_schema(context, &facts.catalog, &routine.schema, privilege::USAGE)?;
         context.authorize(&facts.catalog, Operation::Whole(privilege::EXECUTE), oid)?;
-        context.named_objects.borrow_mut().push(oid);
     }
     let problem = match bind_function(oid, &types, facts)? {
         (call, DataType::Float8) if call.is_indexable() => return Ok(oid),

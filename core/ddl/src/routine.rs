@@ -1,26 +1,25 @@
-//! CREATE, ALTER and DROP of functions and procedures.
+//! CREATE and ALTER of functions and procedures, and their lookup.
 
-use crate::depend::Object;
 use crate::routine_rules::{self, invalid};
-use crate::{default, definition, lock, names, temporary};
+use crate::{default, defined, definition, lock, names, temporary};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
-use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
-    CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineClause,
-    RoutineKind, RoutineName, TypeReference,
+    CreateRoutine, ParameterDefinition, ParameterMode, RoutineClause, RoutineKind, RoutineName,
+    TypeReference,
 };
 use shardforge_pg_catalog as pg_catalog;
 use shardforge_pg_catalog::routine_signature;
 use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_of};
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::defined::DeclaredType;
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
-use shardforge_sql::store::rows::Locked;
 use shardforge_value::types::DataType;
 use std::rc::Rc;
 
@@ -49,7 +48,7 @@ pub(crate) async fn schema_for(
     Ok(schema)
 }
 
-/// Returns the descriptor of a new routine, and locks its types.
+/// Returns the descriptor of a new routine.
 pub(crate) async fn described(
     create: &CreateRoutine,
     schema: String,
@@ -86,10 +85,9 @@ pub(crate) async fn described(
         _ => create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain),
     };
 
-    // Keep the types of the parameters and of the result from being dropped.
+    // Authorize the use of the types of the parameters and of the result.
     let types = parameters.iter().map(|parameter| parameter.domain.or(parameter.ty.user_oid()));
     for used in types.chain([domain.or(returns.user_oid())]) {
-        context.named_objects.borrow_mut().extend(used);
         // The row type of a table has no descriptor of its own.
         names::hold_type(context, used.filter(|oid| facts.catalog.type_by_oid(*oid).is_some()))
             .await?;
@@ -144,7 +142,9 @@ pub(crate) async fn store(
             .find(|old| or_replace && old.is_named_like(&new))
             .cloned())
     };
-    let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
+    let Some(locked) = lock::bind(context, find).await? else {
+        return defined::insert(&new, context).await;
+    };
 
     // Only the owner may replace a routine. The kind must stay, and the signature must be compatible.
     context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
@@ -172,45 +172,6 @@ pub(crate) async fn store(
     .await?;
     context.open.catalog_changed();
     Ok(())
-}
-
-async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    context.open.change_catalog()?;
-    let catalog = context.open.catalog().await?;
-    let others = Vec::from_iter(
-        catalog
-            .routines(new.database)
-            .filter(|routine| routine.name == new.name && routine.oid != new.oid),
-    );
-    let mut extensions =
-        catalog.extensions(new.database).filter(|extension| extension.schema == new.schema);
-    let exists = others.iter().any(|other_routine| other_routine.is_named_like(new))
-        || extensions
-            .any(|extension| shardforge_planner::bind::repeats_member(new, &extension.name))
-        || match rows::insert_described(&context.open.txn, new).await {
-            Err(TxnError::Duplicate { .. }) => true,
-            other => other.map(|()| false)?,
-        };
-    if exists {
-        return Err(already_exists(new));
-    }
-    context.open.catalog_changed();
-    Ok(())
-}
-
-/// Returns the error for a routine whose name and argument types are in use.
-pub(crate) fn already_exists(new: &RoutineDescriptor) -> SqlError {
-    if new.form.linguistic_kind().is_some() {
-        let message =
-            format!("{} \"{}\" already exists in schema \"{}\"", new.kind(), new.name, new.schema);
-        return SqlError::new(sqlstate::DUPLICATE_OBJECT, message);
-    }
-    let message = if new.form.is_callable() {
-        format!("function \"{}\" already exists with same argument types", new.name)
-    } else {
-        format!("{} {} already exists", new.kind(), new.name)
-    };
-    SqlError::new(sqlstate::DUPLICATE_FUNCTION, message)
 }
 
 async fn parameters(
@@ -287,28 +248,40 @@ fn result(
     Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message))
 }
 
-/// Finds a routine by its name and parameters.
+/// Returns the word for the kind of routine that a statement names.
+pub(crate) fn word(name: &RoutineName) -> &'static str {
+    if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] }
+}
+
+/// Returns a name with the types of its inputs, for messages.
+pub(crate) fn shown(name: &RoutineName, types: &[DeclaredType]) -> String {
+    let types = Vec::from_iter(types.iter().map(|input| input.ty.base_name()));
+    format!("{}({})", name.name, types.join(", "))
+}
+
+/// Returns the routine with a name and parameters. Fails with 42883 if there is none.
 pub(crate) fn find(
     name: &RoutineName,
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Result<Rc<RoutineDescriptor>, SqlError> {
+    let found = lookup(name, context, catalog)?;
+    found.ok_or_else(|| defined::missing(name, pg_catalog::scope(context, catalog)))
+}
+
+/// Returns the routine with a name and parameters, or `None` if there is none.
+pub(crate) fn lookup(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Option<Rc<RoutineDescriptor>>, SqlError> {
     let scope = pg_catalog::scope(context, catalog);
-    let kind = if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] };
-    if name.kind.is_linguistic() {
-        return super::linguistic::find(name, scope);
-    }
+    let kind = word(name);
 
     // Resolve the types of the inputs, and collect the candidates with this name.
-    let inputs = name.parameters.iter().flatten().filter(|parameter| parameter.mode.is_input());
-    let types = inputs
-        .clone()
-        .map(|parameter| resolve_reference(&parameter.ty, &scope))
-        .collect::<Result<Vec<_>, _>>()?;
-    let mut found = match name.kind {
-        RoutineKind::Operator | RoutineKind::Cast => scope.operators(&name.name),
-        _ => scope.routines(&name.name),
-    };
+    let types = defined::input_types(name, scope)?;
+    let oids = || types.iter().map(DeclaredType::oid);
+    let mut found = scope.routines(&name.name);
     let is_kind = |routine: &RoutineDescriptor| {
         name.kind == RoutineKind::Routine
             || routine.kind() == kind
@@ -317,12 +290,6 @@ pub(crate) fn find(
     // A list without modes may also contain the output parameters of a procedure.
     let has_no_modes = name.kind != RoutineKind::Function
         && name.parameters.iter().flatten().all(|parameter| parameter.mode == ParameterMode::In);
-    let oids = || {
-        inputs
-            .clone()
-            .zip(&types)
-            .map(|(parameter, ty)| rules_of(&parameter.ty, &scope).domain.unwrap_or(ty.oid()))
-    };
 
     // Without a parameter list, keep the candidates of the right kind. With one, keep those with its types.
     found.retain(|routine| match name.parameters {
@@ -334,26 +301,18 @@ pub(crate) fn find(
                     && routine.parameters.iter().map(RoutineParameter::declared_oid).eq(oids())
         }
     });
-    let shown = format!(
-        "{}({})",
-        name.name,
-        types.iter().map(DataType::base_name).collect::<Vec<_>>().join(", ")
-    );
 
-    // Exactly one routine must remain.
+    // At most one routine may remain.
     match found.as_slice() {
-        [one] if is_kind(one) => Ok(Rc::clone(one)),
-        [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
-        [] if matches!(name.kind, RoutineKind::Operator | RoutineKind::Cast) => {
-            Err(missing(name, &types))
+        [one] if is_kind(one) => Ok(Some(Rc::clone(one))),
+        [_] => {
+            let message = format!("{} is not a {kind}", shown(name, &types));
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
         }
         [] if member(name, context, catalog).is_some() => {
             Err(SqlError::unsupported("a change of an extension's function"))
         }
-        [] => Err(SqlError::new(
-            sqlstate::UNDEFINED_FUNCTION,
-            format!("{kind} {shown} does not exist"),
-        )),
+        [] => Ok(None),
         _ => Err(SqlError::new(
             sqlstate::AMBIGUOUS_FUNCTION,
             format!("{kind} name \"{}\" is not unique", name.name),
@@ -363,7 +322,7 @@ pub(crate) fn find(
 }
 
 /// Returns the OID and the extension of the built-in function that a name refers to.
-fn member(
+pub(crate) fn member(
     name: &RoutineName,
     context: &ExecContext,
     catalog: &Catalog,
@@ -374,67 +333,18 @@ fn member(
     is_found.then_some(oid).zip(shardforge_planner::catalog::lookup::extension_of(oid))
 }
 
-/// Returns the error for DROP of a result of [`member`].
-fn required(oid: u32, extension: &str, context: &ExecContext) -> SqlError {
+/// Returns the error for DROP of an extension's function, or `None` if the name refers to none.
+pub(crate) fn required(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Option<SqlError> {
+    let (oid, extension) = member(name, context, catalog)?;
     let ty = DataType::Reg(shardforge_value::types::type_table::oid::REGPROCEDURE);
     let name = pg_catalog::name_of(context, &ty, oid).unwrap_or_default();
     let message = format!("cannot drop function {name} because extension {extension} requires it");
-    SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-        .hint(format!("You can drop extension {extension} instead."))
-}
-
-/// Returns the error for an operator or cast that does not exist.
-fn missing(name: &RoutineName, types: &[DataType]) -> SqlError {
-    if let (RoutineKind::Cast, [from, to]) = (name.kind, types) {
-        return SqlError::new(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("cast from type {from} to type {to} does not exist"),
-        );
-    }
-    let mut words = Vec::from_iter(types.iter().map(DataType::name));
-    words.insert(words.len().saturating_sub(1), name.name.to_string());
-    SqlError::new(
-        sqlstate::UNDEFINED_FUNCTION,
-        format!("operator does not exist: {}", words.join(" ")),
-    )
-}
-
-pub(crate) async fn alter(
-    name: &RoutineName,
-    change: &ObjectChange,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    // Scripts give all functions of a schema to one role. PostgreSQL has a similar warning for an index.
-    if let (ObjectChange::Owner(role), catalog) = (change, context.open.catalog().await?)
-        && find(name, context, &catalog).is_err()
-        && let Some((_, extension)) = member(name, context, &catalog)
-    {
-        names::role(context, &catalog, role)?;
-        let message =
-            format!("cannot change owner of function {} of extension {extension}", name.name);
-        context.notice(
-            shardforge_sql::protocol::NoticeSeverity::Warning,
-            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message),
-        );
-        return Ok(());
-    }
-    let Some(locked) =
-        lock::bind(context, |catalog: &Catalog| find(name, context, catalog).map(Some)).await?
-    else {
-        return Ok(());
-    };
-    let mut new = (*locked.value).clone();
-    let catalog = context.open.catalog().await?;
-    match change {
-        ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
-        ObjectChange::Rename(to) => new.name.clone_from(&to.text),
-        ObjectChange::Schema(to) => {
-            names::hold_schema(context, &to.text).await?;
-            new.schema.clone_from(&to.text);
-        }
-        _ => return Err(SqlError::unsupported("this change of a function")), // not parsed
-    }
-    replace(&locked, &new, context).await
+    let error = SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message);
+    Some(error.hint(format!("You can drop extension {extension} instead.")))
 }
 
 /// Applies the clauses of ALTER FUNCTION.
@@ -453,62 +363,21 @@ pub(crate) async fn change(
     clauses
         .iter()
         .try_for_each(|clause| routine_rules::apply(clause, &mut new.options, context))?;
-    replace(&locked, &new, context).await
+    defined::replace(&locked, &new, context).await
 }
 
-/// Replaces a routine by one that may have another name.
-pub(crate) async fn replace(
-    old: &Locked<RoutineDescriptor>,
-    new: &RoutineDescriptor,
-    context: &ExecContext,
+/// Fails with 42809 if DROP FUNCTION names an aggregate.
+pub(crate) fn check_dropped_kind(
+    name: &RoutineName,
+    found: ObjectAddress,
+    catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    rows::delete(&context.open.txn, old).await?;
-    insert(new, context).await
-}
-
-pub(crate) async fn drop(
-    names: &[RoutineName],
-    options: &DropOptions,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    let locate = |catalog: &Catalog| {
-        let mut roots = Vec::new();
-        let mut missing = Vec::new();
-        for name in names {
-            match find(name, context, catalog) {
-                Ok(routine)
-                    if name.kind == RoutineKind::Function && routine.form.is_aggregate() =>
-                {
-                    return Err(is_aggregate(&routine)
-                        .hint("Use DROP AGGREGATE to drop aggregate functions."));
-                }
-                Err(_)
-                    if options.if_exists
-                        && let Err(error) = names::find(context, catalog, &name.name) =>
-                {
-                    missing.push(format!("{}, skipping", error.message))
-                }
-                Err(error)
-                    if options.if_exists
-                        && name.kind == RoutineKind::Operator
-                        && error.state == sqlstate::UNDEFINED_FUNCTION =>
-                {
-                    missing.push(format!("operator {} does not exist, skipping", name.name))
-                }
-                Err(error) if error.state == sqlstate::FEATURE_NOT_SUPPORTED => {
-                    return Err(member(name, context, catalog)
-                        .map_or(error, |(oid, extension)| required(oid, extension, context)));
-                }
-                Ok(routine) => roots.push(Object::Routine(routine.oid)),
-                Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
-                    missing.push(error.message.replace(" for encoding \"UTF8\"", "") + ", skipping")
-                }
-                Err(error) => return Err(error),
-            }
+    match catalog.routine(found.oid()) {
+        Some(routine) if name.kind == RoutineKind::Function && routine.form.is_aggregate() => {
+            Err(is_aggregate(routine).hint("Use DROP AGGREGATE to drop aggregate functions."))
         }
-        Ok((roots, missing))
-    };
-    super::drop::drop_objects(&locate, options.cascade, context).await
+        _ => Ok(()),
+    }
 }
 
 /// Stored calls rely on the names and defaults of the parameters.

@@ -2,13 +2,14 @@
 //!
 //! The catalog stores the names that these columns had. See `docs/decisions/0932-columns-of-bodies.md`.
 
-use crate::depend::{Object, describe};
+use crate::depend::describe;
 use crate::lock::BINDS_MAX;
 use crate::{object_locks, routine_rules};
 use shardforge_base::error::SqlError;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::bind::body_references;
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::objects::ViewUse;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -56,7 +57,7 @@ pub(crate) async fn users(
                 .is_some_and(|all| all.columns.iter().any(|column| column.oid == used.oid)),
         };
         found.extend(is_used.then(|| {
-            (routine.oid, describe(context, &facts.catalog, Object::Routine(routine.oid)))
+            (routine.oid, describe(context, &facts.catalog, ObjectAddress::Routine(routine.oid)))
         }));
     }
     Ok(found)

@@ -224,7 +224,6 @@ async fn bind_body(
             };
         }
     }
-    context.named_objects.borrow_mut().extend(body.iter().flat_map(|text| text.uses()));
     routine.resolved = body.map(|text| text.resolved);
 
     // The columns of the last statement must match the result type.

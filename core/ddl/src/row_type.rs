@@ -54,7 +54,6 @@ pub(crate) async fn hold(oid: u32, context: &ExecContext) -> Result<(), SqlError
     context.authorize(&before, Operation::Whole(privilege::REFERENCES), oid)?;
     check_nesting(&DataType::Row(table.row_type()))?;
     super::object_locks::relation(context, oid).await?;
-    context.named_objects.borrow_mut().push(oid);
     if context.open.catalog().await?.row_type(oid) != before.row_type(oid) {
         let message = format!("table \"{}\" was concurrently changed", table.name);
         return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message));

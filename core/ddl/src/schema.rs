@@ -6,8 +6,8 @@ use crate::{lock, names};
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{CreateSchema, Name, ObjectChange, ObjectStatement, Statement};
+use shardforge_planner::catalog::defined::SummaryChange;
 use shardforge_planner::catalog::objects::{SchemaDescriptor, TypeDescriptor};
-use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
 use shardforge_planner::catalog::system_table::{Descriptor, SystemTable, schema_key};
 use shardforge_sql::context::execution::ExecContext;
@@ -215,15 +215,9 @@ async fn move_objects(
         }
     }
 
-    // Move the routines and the extensions.
-    for routine in catalog.routines(database).filter(|routine| routine.schema == from) {
-        if let Some(locked) =
-            lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(routine.oid).cloned()))
-                .await?
-        {
-            let new = RoutineDescriptor { schema: to.to_owned(), ..(*locked.value).clone() };
-            super::routine::replace(&locked, &new, context).await?;
-        }
+    // Move the routines, the similar objects and the extensions.
+    for object in catalog.summaries(database).filter(|object| object.schema == from) {
+        super::defined::change(object.address, SummaryChange::Schema(to), context).await?;
     }
     for extension in catalog.extensions(database).filter(|extension| extension.schema == from) {
         let find = |catalog: &Catalog| {

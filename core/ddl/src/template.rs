@@ -99,7 +99,7 @@ pub(crate) async fn copy(
         Vec::from_iter(old.tables(template.oid).filter(|table| !is_temporary(&table.schema)));
 
     // The template must have nothing that cannot be copied, and no table that is being changed.
-    if !template.publications.is_empty() {
+    if !old.publications(template.oid).is_empty() {
         map.refuse("a publication");
     }
     for table in &tables {
@@ -135,7 +135,7 @@ pub(crate) async fn copy(
     // A routine in an index may read other tables.
     tables.sort_by_cached_key(|table| {
         let mut texts = table.indexes.iter().flat_map(|index| index.options.stored());
-        (texts.any(|text| text.uses().any(|oid| old.routine(oid).is_some())), table.oid)
+        (texts.any(|text| text.uses().any(|oid| old.summary(oid).is_some())), table.oid)
     });
 
     // Copy the rows of each table as its owner.
@@ -153,7 +153,7 @@ pub(crate) async fn copy(
 
     // Keep the roles that the copies refer to from being dropped.
     let roles = map.roles.iter().filter(|oid| old.security.roles.get(*oid).is_some());
-    context.named_objects.borrow_mut().extend(roles);
+    context.named_roles.borrow_mut().extend(roles);
     // A session may have entered the template meanwhile.
     if txn.read_timestamp() != at {
         return Err(TxnError::Serialization("the template was not read at one timestamp").into());

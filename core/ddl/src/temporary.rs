@@ -1,10 +1,10 @@
 //! Temporary tables: their schema, and what happens to them at the end of a transaction.
 
-use crate::depend::Object;
 use crate::{drop, schema, truncate};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ObjectName, OnCommit};
+use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::temporary::PG_TEMP;
@@ -61,7 +61,7 @@ pub(crate) async fn schema_for(
 pub async fn clear_schema(context: &ExecContext, name: &str) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     match catalog.schema(context.facts.database.oid, name) {
-        Some(schema) => drop::remove_temporary(context, &[Object::Schema(schema.oid)]).await,
+        Some(schema) => drop::remove_temporary(context, &[ObjectAddress::Schema(schema.oid)]).await,
         None => Ok(()),
     }
 }
@@ -91,7 +91,9 @@ pub async fn end_transaction(
                 }
                 truncate::empty(&[*oid], context).await?;
             }
-            OnCommit::Drop => drop::remove_temporary(context, &[Object::Relation(*oid)]).await?,
+            OnCommit::Drop => {
+                drop::remove_temporary(context, &[ObjectAddress::Relation(*oid)]).await?
+            }
         }
     }
     Ok(())

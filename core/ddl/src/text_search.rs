@@ -1,20 +1,22 @@
 //! The definitions of text search configurations and dictionaries. See `docs/decisions/0941-text-search-objects.md`.
 
-use crate::depend::{self, Object};
+use crate::defined::Definable;
+use crate::depend;
 use crate::linguistic::value;
-use crate::{authorize, lock, routine};
+use crate::{authorize, defined, lock};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
     LinguisticAction, LinguisticOption, MappingChange, Name, ObjectName, RoutineName,
 };
 use shardforge_pg_catalog::scope;
+use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::defined::ObjectSummary;
 use shardforge_planner::catalog::lookup::CatalogScope;
-use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::routine_form::RoutineForm;
-use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::text_search::StoredMapping;
+use shardforge_planner::catalog::text_search::{
+    ConfigurationDescriptor, DictionaryDescriptor, StoredMapping,
+};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::search::configuration::{CLASSES, DEFAULT_PARSER};
 use shardforge_value::search::dictionary::{TEMPLATES, TextDictionary};
@@ -34,8 +36,8 @@ fn undefined(kind: &str, name: &ObjectName) -> SqlError {
 fn named(ty: u32, name: &ObjectName, context: &ExecContext) -> Result<u32, SqlError> {
     let catalog = context.catalog()?;
     let oid = scope(context, &catalog).search_object(ty, name)?;
-    if let Some(routine) = catalog.routine(oid) {
-        authorize::authorize_schema(context, &catalog, &routine.schema, privilege::USAGE)?;
+    if let Some(object) = catalog.summary(oid) {
+        authorize::authorize_schema(context, &catalog, object.schema, privilege::USAGE)?;
     }
     Ok(oid)
 }
@@ -43,7 +45,7 @@ fn named(ty: u32, name: &ObjectName, context: &ExecContext) -> Result<u32, SqlEr
 pub(crate) fn configuration(
     options: &[LinguisticOption],
     context: &ExecContext,
-) -> Result<RoutineForm, SqlError> {
+) -> Result<StoredMapping, SqlError> {
     if let Some((key, _)) =
         options.iter().find(|option| !matches!(&*option.0.text, "parser" | "copy"))
     {
@@ -54,7 +56,7 @@ pub(crate) fn configuration(
     }
     let catalog = context.catalog()?;
     let scope = scope(context, &catalog);
-    Ok(RoutineForm::Configuration(match (value(options, "parser")?, value(options, "copy")?) {
+    Ok(match (value(options, "parser")?, value(options, "copy")?) {
         (None, Some(name)) => scope.mapping(named(REGCONFIG, name, context)?)?,
         (Some(name), None) if scope.is_built_in(name, DEFAULT_PARSER, "default") => {
             StoredMapping::new()
@@ -66,13 +68,14 @@ pub(crate) fn configuration(
                 "cannot specify both PARSER and COPY options",
             ));
         }
-    }))
+    })
 }
 
+/// Returns the template and the other options of a new dictionary.
 pub(crate) fn dictionary(
     options: &[LinguisticOption],
     scope: CatalogScope<'_>,
-) -> Result<RoutineForm, SqlError> {
+) -> Result<(u32, Vec<(String, String)>), SqlError> {
     let name = value(options, "template")?.ok_or_else(|| {
         SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, "text search template is required")
     })?;
@@ -88,7 +91,7 @@ pub(crate) fn dictionary(
     let all = Vec::from_iter(others.map(|(key, value)| {
         (key.text.clone(), value.as_ref().map_or("true".to_owned(), ObjectName::to_string))
     }));
-    TextDictionary::new(0, template, &all).map(|_| RoutineForm::Dictionary(template, all))
+    TextDictionary::new(0, template, &all).map(|_| (template, all))
 }
 
 pub(crate) async fn alter(
@@ -96,49 +99,67 @@ pub(crate) async fn alter(
     action: &LinguisticAction,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let find = |catalog: &Catalog| routine::find(object, context, catalog).map(Some);
-    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
-    let mut new = (*locked.value).clone();
-    context.authorize(&*context.open.catalog().await?, Operation::Own, new.oid)?;
-    match (&mut new.form, action) {
-        (RoutineForm::Configuration(all), LinguisticAction::Mapping(classes, how)) => {
-            change_mapping(all, classes, how, context)?
+    match action {
+        LinguisticAction::Mapping(classes, how) => {
+            let change = |new: &mut ConfigurationDescriptor| {
+                change_mapping(&mut new.mapping, classes, how, context)
+            };
+            edit(object, change, context).await
         }
-        (RoutineForm::Dictionary(template, all), LinguisticAction::Options(options)) => {
-            for (key, given) in options {
-                all.retain(|option| option.0 != key.text);
-                all.extend(given.iter().map(|value| (key.text.clone(), value.to_string())));
-                TextDictionary::new(0, *template, all)?;
-            }
+        LinguisticAction::Options(options) => {
+            edit(object, |new| change_options(new, options), context).await
         }
-        _ => return Err(SqlError::unsupported("this change")), // not parsed
+        _ => Err(SqlError::unsupported("this change")), // not parsed
     }
+}
+
+async fn edit<D: Definable + PartialEq>(
+    object: &RoutineName,
+    change: impl FnOnce(&mut D) -> Result<(), SqlError>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Some(locked) = defined::lock_named::<D>(object, context).await? else { return Ok(()) };
+    let mut new = D::clone(&locked.value);
+    context.authorize(
+        &*context.open.catalog().await?,
+        Operation::Own,
+        new.summary().address.oid(),
+    )?;
+    change(&mut new)?;
     if new == *locked.value {
         return Ok(());
     }
-    check_unindexed(&new, context).await?;
-    context.named_objects.borrow_mut().extend(new.form.uses());
-    routine::replace(&locked, &new, context).await
+    check_unindexed(new.summary(), context).await?;
+    defined::replace(&locked, &new, context).await
+}
+
+fn change_options(
+    dictionary: &mut DictionaryDescriptor,
+    options: &[LinguisticOption],
+) -> Result<(), SqlError> {
+    for (key, given) in options {
+        dictionary.options.retain(|option| option.0 != key.text);
+        dictionary.options.extend(given.iter().map(|value| (key.text.clone(), value.to_string())));
+        TextDictionary::new(0, dictionary.template, &dictionary.options)?;
+    }
+    Ok(())
 }
 
 /// Fails with 55006 if stored keys contain results of an object. Writers find their entries by computing them again.
-async fn check_unindexed(
-    object: &RoutineDescriptor,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    let mut open = vec![object.oid];
+async fn check_unindexed(object: ObjectSummary<'_>, context: &ExecContext) -> Result<(), SqlError> {
+    let mut open = vec![object.address];
     let mut seen = std::collections::BTreeSet::new();
-    while let Some(oid) = open.pop() {
-        super::drop::exclude_references(context, &[oid]).await?;
+    while let Some(used) = open.pop() {
+        super::drop::exclude_references(context, &[used.oid()]).await?;
         lock::see_dependents(context).await?;
         let catalog = context.open.catalog().await?;
-        for user in depend::users(&catalog, object.database, oid) {
+        for user in depend::users(&catalog, object.database, used) {
             match user {
-                Object::Routine(oid) if seen.insert(oid) => open.push(oid),
-                Object::Part(_, oid) if catalog.relation_by_oid(oid).is_some() => {
+                _ if user.is_defined() && seen.insert(user) => open.push(user),
+                ObjectAddress::Part(_, PartKind::Index, _) => {
                     let message = format!(
                         "cannot alter {} \"{}\" because {} uses it",
-                        object.kind(),
+                        object.word,
                         object.name,
                         depend::describe(context, &catalog, user)
                     );

@@ -42,11 +42,10 @@ pub(crate) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
     let arguments = create.arguments.clone();
     let mut clauses = create.clauses.clone();
 
-    // Resolve the table in FROM, and keep it from being dropped.
+    // Resolve the table in FROM.
     if let Some(name) = &create.referenced {
         clauses.referenced =
             Some(names::table(context, &*context.open.catalog().await?, name)?.oid);
-        context.named_objects.borrow_mut().extend(clauses.referenced);
     }
     let new = TriggerDescriptor {
         oid,

@@ -18,7 +18,7 @@ pub(crate) fn check(
     }
     let method = options.method_name();
     // A search evaluates the expressions for all roles, while other searches wait.
-    if options.stored().any(|text| !text.resolved.routines.is_empty()) {
+    if options.stored().any(|text| !text.resolved.objects.is_empty()) {
         return Err(super::index::lacks(method, "user-defined functions"));
     }
 

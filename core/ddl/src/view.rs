@@ -122,7 +122,6 @@ pub(crate) async fn query(
             is_current &= context.open.catalog().await?.version() == facts.catalog.version();
         }
         if is_current {
-            super::object_locks::name_all(context, &query.query);
             return Ok(query);
         }
     }

@@ -50,7 +50,7 @@ struct Capture {
 #[inline]
 pub(crate) fn may_publish(context: &ExecContext) -> bool {
     context.open.held_catalog().is_none_or(|catalog| {
-        !catalog.present().publications(&context.facts.database.name).is_empty()
+        !catalog.present().publications(context.facts.database.oid).is_empty()
     })
 }
 
@@ -91,8 +91,9 @@ impl Capture {
 
         // For each publication that contains the table, bind its row filter and describe the relation that it sends.
         let all = Vec::from_iter(
-            database
-                .publications
+            catalog
+                .present()
+                .publications(database.oid)
                 .iter()
                 .filter_map(|publication| catalog.publishing(publication, table)),
         );

@@ -3,10 +3,11 @@
 use std::rc::Rc;
 
 use crate::fixed::{BTREE, HASH};
-use crate::routines::{PLPGSQL, SQL};
+use crate::routines::SQL;
 use crate::rows::Source;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_planner::catalog::objects::{DefaultSetting, SchemaDescriptor};
+use shardforge_planner::catalog::routine::PLPGSQL;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::vector_index::VECTOR_METHODS;
 use shardforge_sql::context::server::{ConfiguredKey, OVERRIDDEN};

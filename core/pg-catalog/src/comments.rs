@@ -48,7 +48,7 @@ impl DatabaseObjects<'_> {
         let catalog = self.catalog;
         let oid = comment.object;
         let of_relation = catalog.relation_by_oid(oid).map(Relation::database);
-        match of_relation.or_else(|| Some(catalog.routine(oid)?.database)) {
+        match of_relation.or_else(|| Some(catalog.summary(oid)?.database)) {
             Some(object_database) => object_database == self.database,
             None if comment.class == large_object::CLASS => oid == self.database,
             None => {

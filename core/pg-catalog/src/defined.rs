@@ -2,56 +2,52 @@
 
 use crate::row_builder::RowBuilder;
 use crate::rows::Source;
-use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::routine_form::{AggregateSteps, OperatorHints, RoutineForm};
+use shardforge_planner::catalog::cast::{CastDescriptor, CastMethod};
+use shardforge_planner::catalog::operator::OperatorDescriptor;
+use shardforge_planner::catalog::routine_form::{AggregateSteps, RoutineForm};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::FunctionId;
 
-/// Returns the rows of the routines of a kind.
-pub(crate) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
-    let all = source.catalog.routines(source.database).filter(|routine| routine.kind() == kind);
-    all.filter_map(|routine| {
-        Some(match &routine.form {
-            RoutineForm::Code
-            | RoutineForm::Constructor
-            | RoutineForm::Collation(_)
-            | RoutineForm::Configuration(_)
-            | RoutineForm::Dictionary(..) => return None,
+pub(crate) fn aggregates(source: &Source<'_>) -> Vec<Row> {
+    let rows = source.catalog.routines(source.database).filter_map(|routine| {
+        let RoutineForm::Aggregate(plain, moving) = &routine.form else { return None };
+        let clauses = &plain.clauses;
+        let kind = if clauses.is_hypothetical { "h" } else { clauses.direct.map_or("n", |_| "o") };
+        let line = source
+            .line()
+            .oid("aggfnoid", routine.oid)
+            .text("aggkind", kind)
+            .int2("aggnumdirectargs", clauses.direct.unwrap_or(0))
+            .oid("aggsortop", clauses.sort_operator.unwrap_or(0))
+            .text("aggmfinalmodify", if kind == "n" { "r" } else { "w" });
+        Some(moving.iter().fold(steps(line, "agg", "combinefn", plain), |line, moving_steps| {
+            steps(line, "aggm", "invtransfn", moving_steps)
+        }))
+    });
+    rows.map(RowBuilder::done).collect()
+}
 
-            RoutineForm::Aggregate(plain, moving) => {
-                let clauses = &plain.clauses;
-                let kind =
-                    if clauses.is_hypothetical { "h" } else { clauses.direct.map_or("n", |_| "o") };
-                let line = source
-                    .line()
-                    .oid("aggfnoid", routine.oid)
-                    .text("aggkind", kind)
-                    .int2("aggnumdirectargs", clauses.direct.unwrap_or(0))
-                    .oid("aggsortop", clauses.sort_operator.unwrap_or(0))
-                    .text("aggmfinalmodify", if kind == "n" { "r" } else { "w" });
-                moving.iter().fold(steps(line, "agg", "combinefn", plain), |line, moving_steps| {
-                    steps(line, "aggm", "invtransfn", moving_steps)
-                })
-            }
-            RoutineForm::Operator(function, hints) => {
-                operator(source, routine, hints).oid("oprcode", *function)
-            }
-            RoutineForm::Cast(function, context) => source
-                .line()
-                .oid("oid", routine.oid)
-                .oid("castsource", routine.declared_oids().next()?)
-                .oid("casttarget", routine.declared_oids().last()?)
-                .oid("castfunc", function.filter(|oid| *oid != FunctionId::RELABEL.0).unwrap_or(0))
-                .text("castcontext", ["i", "a", "e"][*context as usize])
-                .text(
-                    "castmethod",
-                    function
-                        .map_or("i", |oid| if oid == FunctionId::RELABEL.0 { "b" } else { "f" }),
-                ),
-        })
-    })
-    .map(RowBuilder::done)
-    .collect()
+pub(crate) fn casts(source: &Source<'_>) -> Vec<Row> {
+    let rows = source.catalog.all_defined::<CastDescriptor>(source.database).map(|cast| {
+        let (method, function) = match cast.method {
+            CastMethod::Function(oid) => ("f", oid),
+            CastMethod::Binary => ("b", 0),
+            CastMethod::Text => ("i", 0),
+        };
+        source
+            .line()
+            .oid("oid", cast.oid)
+            .oid("castsource", cast.source.oid())
+            .oid("casttarget", cast.target.oid())
+            .oid("castfunc", function)
+            .text("castcontext", ["i", "a", "e"][cast.context as usize])
+            .text("castmethod", method)
+    });
+    rows.map(RowBuilder::done).collect()
+}
+
+pub(crate) fn operators(source: &Source<'_>) -> Vec<Row> {
+    let all = source.catalog.all_defined::<OperatorDescriptor>(source.database);
+    all.map(|operator| operator_row(source, operator).done()).collect()
 }
 
 fn steps(
@@ -77,30 +73,29 @@ fn steps(
         )
 }
 
-fn operator(source: &Source<'_>, routine: &RoutineDescriptor, hints: &OperatorHints) -> RowBuilder {
-    let operands = |descriptor: &RoutineDescriptor| {
-        descriptor.declared_oids().fold([0, 0], |[_, left], right| [left, right])
-    };
-    let [left, right] = operands(routine);
+fn operator_row(source: &Source<'_>, operator: &OperatorDescriptor) -> RowBuilder {
+    let hints = &operator.hints;
+    let [left, right] = operator.left_and_right();
     let related = |at: usize, types: [u32; 2]| {
         let mut all = source.catalog.operators(source.database);
         all.find(|other| {
-            Some(&other.name) == hints.related[at].as_ref() && operands(other) == types
+            Some(&other.name) == hints.related[at].as_ref() && other.left_and_right() == types
         })
         .map_or(0, |other| other.oid)
     };
     source
         .line()
-        .oid("oid", routine.oid)
-        .text("oprname", &routine.name)
-        .oid("oprnamespace", source.namespace(&routine.schema))
-        .oid("oprowner", routine.owner)
+        .oid("oid", operator.oid)
+        .text("oprname", &operator.name)
+        .oid("oprnamespace", source.namespace(&operator.schema))
+        .oid("oprowner", operator.owner)
         .text("oprkind", if left == 0 { "l" } else { "b" })
         .bool("oprcanhash", hints.joins[0])
         .bool("oprcanmerge", hints.joins[1])
         .oid("oprleft", left)
         .oid("oprright", right)
-        .oid("oprresult", routine.domain.unwrap_or(routine.returns.oid()))
+        .oid("oprresult", operator.result.oid())
+        .oid("oprcode", operator.function)
         .oid("oprcom", related(0, [right, left]))
         .oid("oprnegate", related(1, [left, right]))
         .oid("oprrest", hints.estimators[0])

@@ -6,8 +6,10 @@ use crate::rows::fixed_rows;
 use crate::types::domain_checks;
 use crate::{names, views};
 use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::cast::CastDescriptor;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::operator_class::OperatorClass;
+use shardforge_planner::catalog::publication::{Publication, PublicationEntry};
 use shardforge_planner::catalog::security::kind_of;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
@@ -54,6 +56,10 @@ pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
                 .find(|table_column| default_oid(table, table_column.id) == oid)?;
             Some(format!("default value for column {} of {}", table_column.name, whole(table.oid)?))
         }),
+        "pg_publication" | "pg_publication_rel" | "pg_publication_namespace" => catalog
+            .publications(database)
+            .iter()
+            .find_map(|publication| of_publication(context, &catalog, publication, oid)),
         "pg_cast" => of_cast(context, &catalog, oid),
         "pg_ts_template" => TEMPLATES
             .iter()
@@ -64,10 +70,13 @@ pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
             .find(|row| row[0] == Datum::Oid(oid))
             .and_then(|row| Some(format!("language {}", row[1].as_str()?))),
         "pg_statistic_ext" => catalog
-            .tables(database)
-            .flat_map(|table| &table.tuning.statistics)
-            .find(|statistics| statistics.oid == oid)
-            .map(|statistics| format!("statistics object {}", statistics.name)),
+            .statistics_objects(database)
+            .find(|(_, statistics)| statistics.oid == oid)
+            .map(|(table, statistics)| {
+                let schema = statistics.schema_in(table, &catalog);
+                let name = super::scope(context, &catalog).qualified(&schema, &statistics.name);
+                format!("statistics object {name}")
+            }),
         "pg_constraint"
             if let Some((_, check)) =
                 domain_checks(&catalog, database).find(|(_, check)| check.oid == oid) =>
@@ -91,10 +100,37 @@ pub(crate) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }
 
+/// Describes a publication or one of its entries, if that has the OID.
+fn of_publication(
+    context: &ExecContext,
+    catalog: &Catalog,
+    publication: &Publication,
+    oid: u32,
+) -> Option<String> {
+    let whole = format!("publication {}", publication.name);
+    if publication.oid == oid {
+        return Some(whole);
+    }
+    let listed = match publication.schemas.iter().find(|(_, entry)| *entry == oid) {
+        Some((schema, _)) => {
+            format!("schema {}", catalog.secured(publication.database, *schema)?.name)
+        }
+        None => {
+            let is_entry =
+                |entry: &PublicationEntry| (entry.oid, entry.publication) == (oid, publication.oid);
+            let table = catalog
+                .tables(publication.database)
+                .find(|table| table.published.iter().any(is_entry))?;
+            relation(context, catalog, table.oid, 0)?
+        }
+    };
+    Some(format!("publication of {listed} in {whole}"))
+}
+
 fn of_cast(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
     let mut built_in = super::fixed::built_in_casts(super::scope(context, catalog));
-    let types = match catalog.routine(oid) {
-        Some(routine) => [routine.signature().next()?.oid(), routine.returns.oid()],
+    let types = match catalog.defined::<CastDescriptor>(oid) {
+        Some(cast) => cast.declared_oids(),
         None => built_in.find(|cast| cast.0 == oid).map(|(_, cast)| [cast.0, cast.1])?,
     };
     let [from, to] = types.map(|ty| names::name_of(context, &DataType::Regtype, ty));

@@ -13,10 +13,12 @@ use shardforge_parser::ast::ObjectName;
 use shardforge_planner::bind::deparse::{object_name, quoted, split_name};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::collation::{
-    BUILT_IN_COLLATIONS, CollationDefinition, DEFAULT_COLLATION,
+    BUILT_IN_COLLATIONS, CollationDefinition, CollationDescriptor, DEFAULT_COLLATION,
 };
-use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
+use shardforge_planner::catalog::text_search::{
+    ConfigurationDescriptor, DictionaryDescriptor, StoredMapping,
+};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::collation::COLLATOR_VERSION;
 use shardforge_value::datum::{Datum, Row};
@@ -68,11 +70,13 @@ pub(crate) fn collations(source: &Source<'_>) -> Vec<Row> {
     let wanted =
         BUILT_IN_COLLATIONS.keys().zip(built_in).filter(|(oid, _)| source.wants("oid", **oid));
     let of_users =
-        source.catalog.routines(source.database).filter_map(|routine| match &routine.form {
-            RoutineForm::Collation(definition) => {
-                Some(line(routine.oid, [&routine.schema, &routine.name], routine.owner, definition))
-            }
-            _ => None,
+        source.catalog.all_defined::<CollationDescriptor>(source.database).map(|collation| {
+            line(
+                collation.oid,
+                [&collation.schema, &collation.name],
+                collation.owner,
+                &collation.definition,
+            )
         });
     wanted.map(|(_, row)| row.clone()).chain(of_users).collect()
 }
@@ -87,7 +91,7 @@ pub(crate) fn with_collation(
     line.text("collation_catalog", &source.context.facts.database.name)
         .text(
             "collation_schema",
-            source.catalog.routine(oid).map_or(PG_CATALOG, |routine| &routine.schema),
+            source.catalog.summary(oid).map_or(PG_CATALOG, |collation| collation.schema),
         )
         .text("collation_name", source.catalog.collation_name(collation))
 }
@@ -148,82 +152,64 @@ pub(crate) fn mapping(context: &ExecContext, oid: u32) -> Result<Rc<TextMapping>
 /// Begins the row of an object of text search. Returns `None` if its extension is not installed.
 fn named(source: &Source<'_>, prefix: &str, oid: u32, name: &str) -> Option<RowBuilder> {
     let scope = super::scope(source.context, &source.catalog);
-    let of_user = source.catalog.routine(oid).map(|routine| routine.schema.as_str());
+    let of_user = source.catalog.summary(oid).map(|object| object.schema);
     let schema = of_user.or(scope.built_in_schema(oid))?;
     let row = source.line().oid("oid", oid).text(&format!("{prefix}name"), name);
     Some(row.oid(&format!("{prefix}namespace"), source.namespace(schema)))
 }
 
-/// A configuration, a dictionary, or another routine of the database.
-struct SearchObject {
-    oid: u32,
-    name: String,
-    owner: u32,
-    form: RoutineForm,
-}
-
-fn search_objects(source: &Source<'_>) -> Vec<SearchObject> {
-    let scope = super::scope(source.context, &source.catalog);
-    let configurations = built_in_objects(REGCONFIG).map(|(oid, name)| {
-        (oid, name, RoutineForm::Configuration(scope.mapping(oid).unwrap_or_default()))
-    });
-    let dictionaries = TextDictionary::built_in().map(|dictionary| {
-        (
-            dictionary.oid,
-            dictionary.name(),
-            RoutineForm::Dictionary(dictionary.template, dictionary.options()),
-        )
-    });
-    let of_users = source
-        .catalog
-        .routines(source.database)
-        .map(|routine| (routine.oid, routine.name.clone(), routine.form.clone()));
-    let objects = configurations.chain(dictionaries).chain(of_users).map(|(oid, name, form)| {
-        let owner = source.catalog.routine(oid).map_or(SUPERUSER_OID, |routine| routine.owner);
-        SearchObject { oid, name, owner, form }
-    });
-    objects.collect()
-}
-
 /// `pg_ts_config`
 pub(crate) fn configurations(source: &Source<'_>) -> Vec<Row> {
-    let row = |object: SearchObject| {
-        let RoutineForm::Configuration(_) = object.form else { return None };
-        let row = named(source, "cfg", object.oid, &object.name)?;
-        Some(row.oid("cfgowner", object.owner).oid("cfgparser", DEFAULT_PARSER).done())
+    let row = |oid: u32, name: &str, owner: u32| {
+        let row = named(source, "cfg", oid, name)?;
+        Some(row.oid("cfgowner", owner).oid("cfgparser", DEFAULT_PARSER).done())
     };
-    search_objects(source).into_iter().filter_map(row).collect()
+    let built_in = built_in_objects(REGCONFIG).map(|(oid, name)| row(oid, &name, SUPERUSER_OID));
+    let of_users = source.catalog.all_defined::<ConfigurationDescriptor>(source.database);
+    let of_users = of_users.map(|object| row(object.oid, &object.name, object.owner));
+    built_in.chain(of_users).flatten().collect()
 }
 
 /// `pg_ts_config_map`
 pub(crate) fn mappings(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for object in search_objects(source) {
-        let RoutineForm::Configuration(mapping) = object.form else { continue };
+    let mut add = |oid: u32, mapping: &StoredMapping| {
         for (class, dictionaries) in mapping {
             rows.extend((1..).zip(dictionaries).map(|(number, dictionary)| {
-                let row =
-                    source.line().oid("mapcfg", object.oid).int4("maptokentype", class.into());
-                row.int4("mapseqno", number).oid("mapdict", dictionary).done()
+                let row = source.line().oid("mapcfg", oid).int4("maptokentype", (*class).into());
+                row.int4("mapseqno", number).oid("mapdict", *dictionary).done()
             }));
         }
+    };
+    let scope = super::scope(source.context, &source.catalog);
+    for (oid, _) in built_in_objects(REGCONFIG) {
+        add(oid, &scope.mapping(oid).unwrap_or_default());
+    }
+    for configuration in source.catalog.all_defined::<ConfigurationDescriptor>(source.database) {
+        add(configuration.oid, &configuration.mapping);
     }
     rows
 }
 
 /// `pg_ts_dict`
 pub(crate) fn dictionaries(source: &Source<'_>) -> Vec<Row> {
-    let row = |object: SearchObject| {
-        let RoutineForm::Dictionary(template, options) = object.form else { return None };
+    let row = |oid: u32, name: &str, owner: u32, template: u32, options: &[(String, String)]| {
         let options = options.iter().map(|(key, value)| format!("{key} = {}", quoted(value)));
         let text = Vec::from_iter(options).join(", ");
-        let row = named(source, "dict", object.oid, &object.name)?
-            .oid("dictowner", object.owner)
+        let row = named(source, "dict", oid, name)?
+            .oid("dictowner", owner)
             .oid("dicttemplate", template)
             .set("dictinitoption", if text.is_empty() { Datum::Null } else { Datum::text(&text) });
         Some(row.done())
     };
-    search_objects(source).into_iter().filter_map(row).collect()
+    let built_in = TextDictionary::built_in().map(|object| {
+        row(object.oid, &object.name(), SUPERUSER_OID, object.template, &object.options())
+    });
+    let of_users = source.catalog.all_defined::<DictionaryDescriptor>(source.database);
+    let of_users = of_users.map(|object| {
+        row(object.oid, &object.name, object.owner, object.template, &object.options)
+    });
+    built_in.chain(of_users).flatten().collect()
 }
 
 /// `pg_ts_parser`

@@ -53,7 +53,7 @@ fn restrictions(
 /// Collects the rows that a function returns for each publication of the database.
 async fn of_each(source: &Source<'_>, rows_of: &dyn Fn(&Publication) -> Vec<Row>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for publication in source.catalog.publications(&source.context.facts.database.name) {
+    for publication in source.catalog.publications(source.database) {
         rows.extend(rows_of(publication));
         source.context.tick(source.catalog.tables(source.database).count()).await;
     }
@@ -124,7 +124,7 @@ pub(crate) fn tables(context: &ExecContext, name: &str) -> Outcome {
     let catalog = context.catalog()?;
     let database = &context.facts.database;
     let publication = catalog
-        .publications(&database.name)
+        .publications(database.oid)
         .iter()
         .find(|publication| publication.name == name)
         .ok_or_else(|| no_publication(name))?;

@@ -216,7 +216,7 @@ fn index_attributes(
 }
 
 /// Whether `pg_attrdef` contains the default of a column. The sequence of an identity column is not a default.
-fn has_stored_default(column: &ColumnDescriptor) -> bool {
+pub(crate) fn has_stored_default(column: &ColumnDescriptor) -> bool {
     column.default.is_some() && (column.generated.is_none() || column.is_computed())
 }
 

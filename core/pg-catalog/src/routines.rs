@@ -11,7 +11,7 @@ use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::{
-    RoutineDescriptor, RoutineParameter, TriggerDescriptor,
+    PLPGSQL, RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_sql::context::execution::ExecContext;
@@ -23,7 +23,6 @@ use std::rc::Rc;
 
 /// OIDs of the languages.
 pub(crate) const SQL: u32 = 14;
-pub(crate) const PLPGSQL: u32 = 13_546;
 
 /// Returns the OID and the name of a routine's language.
 fn language(routine: &RoutineDescriptor) -> (u32, &'static str) {
@@ -134,12 +133,7 @@ pub(crate) fn routines(source: &Source<'_>) -> Vec<Row> {
             )
             .done()
     };
-    source
-        .catalog
-        .routines(source.database)
-        .filter(|routine| routine.form.is_callable())
-        .map(line)
-        .collect()
+    source.catalog.routines(source.database).map(line).collect()
 }
 
 /// Returns a row of `pg_proc` with the body, the defaults and the hints for the optimizer. `pg_get_expr` shows texts as they are.

@@ -243,7 +243,7 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
     let is_listed = |object: &Secured| {
         object.kind == kind
             && object.word != "materialized view"
-            && catalog.routine(object.of.1).is_none_or(|routine| routine.form.is_callable())
+            && catalog.takes_privileges(object.of.1)
     };
     for object in catalog.all_secured(source.database).filter(is_listed) {
         let role = |stored| {

@@ -8,7 +8,7 @@ use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_planner::bind::deparse::{identifier, split_name};
 use shardforge_planner::catalog::authorize::Operation;
-use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::operator::OperatorDescriptor;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::datum::Datum;
@@ -19,19 +19,12 @@ use shardforge_value::types::type_table::oid;
 /// Most types in a signature.
 const TYPES_MAX: usize = 100;
 
-/// Returns the left and the right type of an operator of a user.
-fn operands(operator: &RoutineDescriptor) -> Vec<u32> {
-    operator.declared_oids().fold([0, 0], |[_, left], right| [left, right]).to_vec()
-}
-
 pub(crate) fn operator_is_visible(context: &ExecContext, oid: u32) -> Outcome {
-    if let Some(operator) =
-        context.catalog()?.routine(oid).filter(|routine| routine.kind() == "operator")
-    {
+    if let Some(operator) = context.catalog()?.defined::<OperatorDescriptor>(oid) {
         let name = ObjectName { parts: vec![Name::new(&operator.name, true, 0)] };
         let first = candidates(context, &name, true)?
             .into_iter()
-            .find(|(_, types)| *types == operands(operator));
+            .find(|(_, types)| *types == operator.left_and_right());
         return Ok(Datum::Bool(first.is_some_and(|(found, _)| found == oid)));
     }
     let catalog = context.catalog()?;
@@ -116,7 +109,7 @@ fn candidates(
             let named = catalog
                 .operators(scope.database)
                 .filter(|operator| operator.name == text && operator.schema == searched);
-            found.extend(named.map(|operator| (operator.oid, operands(operator))));
+            found.extend(named.map(|operator| (operator.oid, operator.left_and_right().to_vec())));
         }
     } else {
         let routines = scope.routines(name).into_iter();
@@ -191,10 +184,10 @@ pub(crate) fn shown(context: &ExecContext, ty: u32, number: u32) -> Option<Strin
             names::name_of(context, &DataType::Regproc, number)?,
             built_in_types(number).unwrap_or_default().0,
         )
-    } else if let Some(operator) = context.catalog().ok()?.routine(number) {
+    } else if let Some(operator) = context.catalog().ok()?.defined::<OperatorDescriptor>(number) {
         let is_visible = operator_is_visible(context, number).ok()?.as_bool()?;
         let schema = if is_visible { String::new() } else { identifier(&operator.schema) + "." };
-        (format!("{schema}{}", operator.name), operands(operator))
+        (format!("{schema}{}", operator.name), operator.left_and_right().to_vec())
     } else {
         let operator = BuiltInOperator::by_oid(number)?;
         let catalog = context.catalog().ok()?;

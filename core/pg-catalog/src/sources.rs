@@ -106,7 +106,7 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("views", Awaited(|source| information::views(source).map(Ok).boxed_local())),
 
     // pg_catalog
-    ("pg_aggregate", Rows(|source| [fixed::aggregates(source), defined::rows(source, "aggregate")].concat())),
+    ("pg_aggregate", Rows(|source| [fixed::aggregates(source), defined::aggregates(source)].concat())),
     ("pg_am", Rows(cluster::access_methods)),
     ("pg_amop", Missing("the operators and functions of operator classes are not listed")),
     ("pg_amproc", Missing("the operators and functions of operator classes are not listed")),
@@ -117,7 +117,7 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("pg_available_extension_versions", Query),
     ("pg_available_extensions", Rows(comments::available_extensions)),
     ("pg_backend_memory_contexts", Empty("the server has no memory contexts")),
-    ("pg_cast", Rows(|source| [fixed::casts(source), defined::rows(source, "cast")].concat())),
+    ("pg_cast", Rows(|source| [fixed::casts(source), defined::casts(source)].concat())),
     ("pg_class", Rows(relations::classes)),
     ("pg_collation", Rows(linguistic::collations)),
     ("pg_config", Empty("the server is not built from PostgreSQL's sources")),
@@ -150,7 +150,7 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("pg_matviews", Awaited(|source| relations::materialized_views(source).map(Ok).boxed_local())),
     ("pg_namespace", Rows(cluster::namespaces)),
     ("pg_opclass", Rows(operator_classes::classes)),
-    ("pg_operator", Rows(|source| [operators::operators(source), defined::rows(source, "operator")].concat())),
+    ("pg_operator", Rows(|source| [operators::operators(source), defined::operators(source)].concat())),
     ("pg_opfamily", Rows(operator_classes::families)),
     ("pg_parameter_acl", Empty("privileges on parameters cannot be granted")),
     ("pg_partitioned_table", Rows(partitions::partitioned)),

@@ -6,7 +6,7 @@ use std::sync::Weak;
 
 use crate::declared::SharedCursor;
 use crate::run::describe;
-use shardforge_base::error::{ErrorCause, SqlError, sqlstate};
+use shardforge_base::error::{ErrorCause, SqlError};
 use shardforge_execute::cursor::Cursor;
 use shardforge_execute::planned::Planned;
 use shardforge_parser::ast::{Runner, Statement};

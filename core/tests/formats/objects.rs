@@ -10,6 +10,9 @@ use shardforge_core::auth::privilege::AclItem;
 use shardforge_core::base::time::Wall;
 use shardforge_core::parser::ast::{ParameterMode, PartitionBound, RoutineOptions, TriggerKind};
 use shardforge_core::parser::ast::{PartitionStrategy, RangeEnd};
+use shardforge_core::planner::catalog::cast::{CastDescriptor, CastMethod};
+use shardforge_core::planner::catalog::collation::{CollationDefinition, CollationDescriptor};
+use shardforge_core::planner::catalog::defined::DeclaredType;
 use shardforge_core::planner::catalog::descriptor::TableDescriptor;
 use shardforge_core::planner::catalog::descriptor::TableJob;
 use shardforge_core::planner::catalog::index::IndexOptions;
@@ -18,22 +21,29 @@ use shardforge_core::planner::catalog::objects::{
     DefaultSetting, DomainDefinition, TableLineage, TypeDescriptor, TypeRules, TypeShape,
     ViewDescriptor,
 };
+use shardforge_core::planner::catalog::operator::{OperatorDescriptor, OperatorHints};
 use shardforge_core::planner::catalog::partition::ParentTable;
 use shardforge_core::planner::catalog::partition::Partitioning;
+use shardforge_core::planner::catalog::publication::Publication;
 use shardforge_core::planner::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
 use shardforge_core::planner::catalog::security::{AccessControl, PolicyCondition, RowPolicy};
 use shardforge_core::planner::catalog::statistics::{ColumnStatistics, TableStatistics};
-use shardforge_core::planner::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
+use shardforge_core::planner::catalog::stored::{
+    HasStoredSql, MentionKind, Resolutions, StoredLiteral,
+};
 use shardforge_core::planner::catalog::system_table::Descriptor;
+use shardforge_core::planner::catalog::text_search::{
+    ConfigurationDescriptor, DictionaryDescriptor,
+};
 use shardforge_core::sql::store::large_object::LargeObject;
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::expr::{EvalContext, cast};
 use shardforge_core::value::inverted::TermKind;
-use shardforge_core::value::types::DataType;
 use shardforge_core::value::types::datetime::Zone;
 use shardforge_core::value::types::precision::TimePrecision;
+use shardforge_core::value::types::{CastContext, DataType};
 
 const RULES: TypeRules =
     TypeRules { precision: Some(TimePrecision(3)), domain: Some(16_440), collation: None };
@@ -54,7 +64,12 @@ fn resolutions(position: u32) -> Resolutions {
         tables: [(position, (0, 40))].into(),
         columns: [(position, Some(1)), (20, None)].into(),
         fields: [((16_384, "id".into()), 1)].into(),
-        routines: [((position, "f".into()), 16_442)].into(),
+        objects: [
+            (MentionKind::Call("f".into()).at(position), 16_442),
+            (MentionKind::Cast([23, 16_410]).at(0), 16_451),
+        ]
+        .into(),
+        parameters: [30].into(),
         types: [(vec!["app".into(), "mood".into()], (16_410, false))].into(),
         literals: [(("01/02/2025".into(), 1082, -1), literal)].into(),
     }
@@ -166,6 +181,94 @@ pub(crate) fn routine() -> RoutineDescriptor {
         options,
         resolved: None,
         form: Default::default(),
+    }
+}
+
+fn declared(ty: DataType) -> DeclaredType {
+    DeclaredType { ty, domain: RULES.domain }
+}
+
+pub(crate) fn operator() -> OperatorDescriptor {
+    let hints = OperatorHints {
+        related: [Some("===".into()), None],
+        estimators: [101, 105],
+        joins: [true, false],
+    };
+    OperatorDescriptor {
+        oid: 16_450,
+        database: 5,
+        schema: "app".into(),
+        name: "===".into(),
+        owner: 10,
+        operands: vec![declared(DataType::Int4); 2],
+        result: declared(DataType::Bool),
+        function: 16_442,
+        hints,
+    }
+}
+
+pub(crate) fn user_cast() -> CastDescriptor {
+    CastDescriptor {
+        oid: 16_451,
+        database: 5,
+        owner: 10,
+        source: declared(DataType::Int4),
+        target: declared(DataType::Text),
+        method: CastMethod::Function(16_442),
+        context: CastContext::Assignment,
+    }
+}
+
+pub(crate) fn collation() -> CollationDescriptor {
+    let definition = CollationDefinition {
+        is_icu: true,
+        locales: ["de".into(), "de".into()],
+        tag: Some("de".into()),
+        is_deterministic: true,
+    };
+    CollationDescriptor {
+        oid: 16_452,
+        database: 5,
+        schema: "app".into(),
+        name: "german".into(),
+        owner: 10,
+        definition,
+    }
+}
+
+pub(crate) fn configuration() -> ConfigurationDescriptor {
+    ConfigurationDescriptor {
+        oid: 16_453,
+        database: 5,
+        schema: "app".into(),
+        name: "plain".into(),
+        owner: 10,
+        mapping: [(1, vec![16_454, 3765])].into(),
+    }
+}
+
+pub(crate) fn dictionary() -> DictionaryDescriptor {
+    DictionaryDescriptor {
+        oid: 16_454,
+        database: 5,
+        schema: "app".into(),
+        name: "words".into(),
+        owner: 10,
+        template: 3727,
+        options: vec![("accept".into(), "false".into())],
+    }
+}
+
+pub(crate) fn publication() -> Publication {
+    Publication {
+        oid: 16_455,
+        database: 5,
+        name: "changes".into(),
+        owner: 10,
+        has_all_tables: true,
+        actions: [true, true, false, false],
+        is_via_root: true,
+        schemas: vec![(2200, 16_456)],
     }
 }
 

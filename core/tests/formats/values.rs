@@ -476,7 +476,7 @@ fn extension() -> ExtensionDescriptor {
     ExtensionDescriptor { oid: 16_430, database: 5, name, schema, dependents, members }
 }
 
-fn catalog() -> [Case; 16] {
+fn catalog() -> [Case; 22] {
     let (schema, ty, view) = objects();
     let database =
         DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10, ..Default::default() };
@@ -496,6 +496,12 @@ fn catalog() -> [Case; 16] {
         described(schema),
         objects::with_texts(objects::domain(&ty)),
         objects::with_texts(objects::routine()),
+        described(objects::operator()),
+        described(objects::user_cast()),
+        described(objects::collation()),
+        described(objects::configuration()),
+        described(objects::dictionary()),
+        described(objects::publication()),
         described(objects::setting()),
         described(objects::statistics()),
         described(objects::lineage()),

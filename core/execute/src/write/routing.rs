@@ -38,7 +38,7 @@ impl Routing {
         let runs_routines = context.catalog().is_ok_and(|catalog| {
             catalog.partition_tree(&table.descriptor).any(|partition| {
                 !partition.triggers.is_empty()
-                    || partition.checks.iter().any(|check| !check.expr.resolved.routines.is_empty())
+                    || partition.checks.iter().any(|check| !check.expr.resolved.objects.is_empty())
                     || partition.indexes.iter().any(|index| index.options.is_checked_later())
             })
         });

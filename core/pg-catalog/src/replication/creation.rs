@@ -56,7 +56,7 @@ pub async fn create(
         patiently(services, async |txn, wait| set_recording(txn, database, true, wait).await)
             .await?;
         let catalog = services.catalog.refresh(&services.source).await?;
-        if !catalog.publications(&database.name).is_empty() {
+        if !catalog.publications(database.oid).is_empty() {
             for table in catalog
                 .tables(database.oid)
                 .filter(|table| !shardforge_sql::context::temporary::is_temporary(&table.schema))

@@ -95,7 +95,7 @@ impl PgOutput {
             }
         }
         let catalog = context.catalog()?;
-        let all = catalog.present().publications(&context.facts.database.name);
+        let all = catalog.present().publications(context.facts.database.oid);
         if !(1..=3).contains(&version) {
             Err(SqlError::unsupported(format!("proto_version {version}")).hint("Use 1, 2 or 3."))
         } else if streams && version < 2 {

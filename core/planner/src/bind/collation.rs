@@ -11,12 +11,13 @@ use super::binder::{Binder, Clause, Typed};
 use super::names::Names;
 use super::operator::is_textual;
 use super::resolution::NameResolver;
+use crate::catalog::collation::CollationDescriptor;
 use crate::catalog::collation::{
     BUILT_IN_COLLATIONS, C_COLLATION, Collation, CollationDefinition, DEFAULT_COLLATION,
     Derivation, FIRST_LOCALE, built_in_collation,
 };
 use crate::catalog::descriptor::TableDescriptor;
-use crate::catalog::stored::{StoredSql, collation_key};
+use crate::catalog::stored::{MentionKind, StoredSql};
 use crate::plan::Field;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -103,8 +104,8 @@ pub fn named_collation(
     let oid = scope.collation(name)?;
     scope
         .catalog
-        .routine(oid)
-        .map_or(Ok(()), |routine| names.use_schema(&routine.schema))
+        .defined::<CollationDescriptor>(oid)
+        .map_or(Ok(()), |collation| names.use_schema(&collation.schema))
         .map(|()| oid)
 }
 
@@ -164,7 +165,7 @@ impl<'a> Binder<'a> {
     /// Returns the collation that a stored text names. Returns `None` for another text.
     pub(super) fn stored_collation(&self, name: &ObjectName) -> Option<u32> {
         let NameResolver::Stored(resolved) = &self.resolver else { return None };
-        let recorded = resolved.routines.get(&collation_key(name)).copied();
+        let recorded = resolved.object(&MentionKind::Collation.at(name.position()));
         recorded.or_else(|| built_in_collation(&name.name().text))
     }
 
@@ -177,9 +178,7 @@ impl<'a> Binder<'a> {
         let oid = self
             .stored_collation(name)
             .map_or_else(|| named_collation(name, ty, self.names), Ok)?;
-        if let NameResolver::New { resolved, .. } = &mut self.resolver {
-            resolved.routines.insert(collation_key(name), oid);
-        }
+        self.record_object(MentionKind::Collation.at(name.position()), oid);
         Ok(oid)
     }
 

@@ -10,7 +10,6 @@ use super::apply::apply_with;
 use super::binder::{Binder, Clause, Typed};
 use super::collation::oid_of;
 use super::comparable::comparable;
-use super::resolution::NameResolver;
 use super::scope::ColumnOrigin;
 use crate::catalog::collation::DEFAULT_COLLATION;
 use crate::catalog::operator_class::OperatorClass;
@@ -19,7 +18,7 @@ use super::statement::{BoundConflict, BoundConflictUpdate};
 
 use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::catalog::index::FIRST_EXPRESSION;
-use crate::catalog::stored::arbiter_key;
+use crate::catalog::stored::MentionKind;
 use crate::plan::LogicalPlan;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -60,9 +59,8 @@ impl Binder<'_> {
 
     /// Returns the position of the index of ON CONSTRAINT. The body of a routine keeps that constraint under any name.
     fn named_arbiter(&mut self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
-        let key = arbiter_key(name.position);
-        let recorded =
-            self.resolver.resolved().and_then(|resolved| resolved.routines.get(&key)).copied();
+        let mention = MentionKind::Constraint.at(name.position);
+        let recorded = self.resolver.resolved().and_then(|resolved| resolved.object(&mention));
         let recorded = recorded.filter(|oid| table.indexes.iter().any(|index| index.oid == *oid));
         let is_named = |index: &IndexDescriptor| {
             index.constraint && recorded.map_or(index.name == name.text, |oid| oid == index.oid)
@@ -74,9 +72,7 @@ impl Binder<'_> {
             let message = format!("constraint \"{name}\" for table \"{relation}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         };
-        if let NameResolver::New { resolved, .. } = &mut self.resolver {
-            resolved.routines.insert(key, table.indexes[at].oid);
-        }
+        self.record_object(mention, table.indexes[at].oid);
         Ok(at)
     }
 

@@ -11,12 +11,16 @@ use super::operator::{comparison, has_no_overloads};
 use super::registry::{self, Candidate, Choice};
 use super::reserved::is_reserved_operator;
 use super::resolution::{Definer, NameResolver};
-use super::routine::{caller_for, places};
+use super::routine::{caller_for, candidate, places};
 use super::types::restricted;
+use crate::catalog::cast::{CastDescriptor, CastMethod};
+use crate::catalog::defined::DefinedObject;
+use crate::catalog::lookup::CatalogScope;
 use crate::catalog::objects::TypeRules;
+use crate::catalog::operator::OperatorDescriptor;
 use crate::catalog::routine::RoutineDescriptor;
-use crate::catalog::routine_form::{AggregateSteps, RoutineForm};
-use crate::catalog::stored::IMPLIED;
+use crate::catalog::routine_form::AggregateSteps;
+use crate::catalog::stored::{Mention, MentionKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{FunctionCall, Name, ObjectName};
 use shardforge_value::datum::Datum;
@@ -124,18 +128,18 @@ fn check_call(call: &FunctionCall, direct: Option<usize>) -> Result<(), SqlError
     Err(SqlError::new(state, message))
 }
 
-/// Returns the key of an operator that the text implies. Those of one IN have the same position.
-fn implied_key(op: &str, [left, right]: [&Typed; 2], position: u32) -> ObjectName {
-    single(&format!("{IMPLIED}{} {op} {}", left.declared_oid(), right.declared_oid()), position)
+/// Returns the mention of an operator that the text implies. Those of one IN have the same position.
+fn implied(op: &str, operands: [&Typed; 2], position: u32) -> Mention {
+    MentionKind::ImpliedOperator(op.to_owned(), operands.map(Typed::declared_oid)).at(position)
+}
+
+fn written(op: &str, position: u32) -> Mention {
+    MentionKind::Operator(op.to_owned()).at(position)
 }
 
 fn operator_name(op: &str, position: u32) -> ObjectName {
     let parts = op.rsplit_once('.').map_or(vec![op], |(schema, symbol)| vec![schema, symbol]);
     ObjectName { parts: parts.into_iter().map(|text| Name::new(text, true, position)).collect() }
-}
-
-fn single(text: &str, position: u32) -> ObjectName {
-    ObjectName { parts: vec![Name { text: text.to_owned(), position }] }
 }
 
 impl<'a> Binder<'a> {
@@ -251,32 +255,34 @@ impl<'a> Binder<'a> {
 
     /// Whether the database has a user-defined operator or cast.
     pub(super) fn has_operators(&self) -> bool {
-        self.names
-            .scope()
-            .is_some_and(|scope| scope.catalog.operators(scope.database).next().is_some())
+        self.names.scope().is_some_and(|scope| scope.catalog.has_operators_or_casts(scope.database))
     }
 
-    /// Returns the operators or casts with a name. A stored text has only the one that was recorded under `key`.
-    fn visible_operators(
+    /// Returns the operators or casts that a mention can mean. A stored text has only the one that it has recorded.
+    fn visible<D: DefinedObject>(
         &self,
-        name: &ObjectName,
-        key: &ObjectName,
-    ) -> Vec<&'a Rc<RoutineDescriptor>> {
+        mention: &Mention,
+        find: impl FnOnce(CatalogScope<'a>) -> Vec<&'a Rc<D>>,
+    ) -> Vec<&'a Rc<D>> {
         let Some(scope) = self.names.scope() else { return Vec::new() };
-        shardforge_base::budget::search(scope.catalog.operators(scope.database).count());
-        match &self.resolver {
-            NameResolver::Stored(_) => self
-                .resolved_routine(key)
-                .and_then(|oid| scope.catalog.routine(oid))
-                .into_iter()
-                .collect(),
-            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => scope
-                .operators(name)
-                .into_iter()
-                .filter(|operator| visible.contains(&operator.oid))
-                .collect(),
-            NameResolver::New { .. } | NameResolver::Session => scope.operators(name),
+        let searched = scope.catalog.present().all_defined::<D>(scope.database).count();
+        shardforge_base::budget::search(searched);
+        if let NameResolver::Stored(resolved) = &self.resolver {
+            return Vec::from_iter(
+                resolved.object(mention).and_then(|oid| scope.catalog.defined(oid)),
+            );
         }
+        let mut all = find(scope);
+        if let NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } =
+            &self.resolver
+        {
+            all.retain(|object| visible.contains(&object.summary().address.oid()));
+        }
+        all
+    }
+
+    fn visible_operators(&self, op: &str, mention: &Mention) -> Vec<&'a Rc<OperatorDescriptor>> {
+        self.visible(mention, |scope| scope.operators(&operator_name(op, mention.position)))
     }
 
     /// Returns the user-defined operator for some types, unless a built-in one fits as well.
@@ -284,9 +290,9 @@ impl<'a> Binder<'a> {
         &self,
         op: &str,
         operands: &[&Typed],
-        key: &ObjectName,
-    ) -> Option<Rc<RoutineDescriptor>> {
-        let mut operators = self.visible_operators(&operator_name(op, key.position()), key);
+        mention: &Mention,
+    ) -> Option<Rc<OperatorDescriptor>> {
+        let mut operators = self.visible_operators(op, mention);
         // A row without a name fits many types, but has a built-in comparison. PostgreSQL's comparisons hide others with their types.
         if !self.resolver.is_stored() {
             let is_unnamed = |operand: &&Typed| match &operand.ty {
@@ -311,11 +317,15 @@ impl<'a> Binder<'a> {
         }
         operators.sort_by_key(|operator| operator.count_domains());
         let types = &Vec::from_iter(operands.iter().map(|operand| operand.ty.clone()))[..];
-        let candidates = operators.into_iter().filter_map(|operator| {
-            let candidate =
-                self.routine_candidate(operator, operator.signature().cloned().collect(), types)?;
-            let domains = operator.inputs().enumerate().filter(|input| input.1.domain.is_some());
-            Some(Candidate { domains: domains.map(|input| input.0).collect(), ..candidate })
+        let candidates = operators.iter().filter_map(|operator| {
+            let declared = operator.operands.iter().map(|operand| operand.ty.clone()).collect();
+            let candidate = candidate(declared, types, 'v', || operator.result.ty.clone())?;
+            let domains = (0..types.len()).filter(|at| operator.operands[*at].domain.is_some());
+            Some(Candidate {
+                operator: Some(operator.oid),
+                domains: domains.collect(),
+                ..candidate
+            })
         });
         // A built-in operator hides one with the same types.
         let candidates = candidates.filter(|candidate| {
@@ -334,7 +344,7 @@ impl<'a> Binder<'a> {
         let is_special = has_no_overloads(op, types);
         let is_exact = |candidate: &Candidate| {
             candidate.args.iter().map(DataType::oid).eq(assumed.iter().map(DataType::oid))
-                && candidate.routine.iter().all(|routine| routine.count_domains() == 0)
+                && candidate.domains.is_empty()
         };
         let mut all: Vec<_> =
             candidates.filter(|candidate| !is_special || is_exact(candidate)).collect();
@@ -345,11 +355,8 @@ impl<'a> Binder<'a> {
         {
             all.insert(0, *built_in);
         }
-        if let Choice::One(chosen) = registry::choose(all, types, &assumed) {
-            chosen.routine
-        } else {
-            None
-        }
+        let Choice::One(chosen) = registry::choose(all, types, &assumed) else { return None };
+        operators.into_iter().find(|operator| Some(operator.oid) == chosen.operator).cloned()
     }
 
     /// Binds a user-defined operator. Returns `None` if none applies.
@@ -362,7 +369,7 @@ impl<'a> Binder<'a> {
         if !self.has_operators() {
             return Ok(None);
         }
-        self.operator_call(op, operands, &single(op, position))
+        self.operator_call(op, operands, written(op, position))
     }
 
     /// Returns the user-defined operator that a stored text has at a position, with or without its symbol.
@@ -371,17 +378,17 @@ impl<'a> Binder<'a> {
         op: &str,
         operands: &[&Typed],
         position: u32,
-    ) -> Option<Rc<RoutineDescriptor>> {
-        let implied = operands.try_into().ok().map(|both| implied_key(op, both, position));
-        let mut keys =
-            [single(op, position)].into_iter().chain(implied).filter(|_| self.has_operators());
-        keys.find_map(|key| self.operator_for(op, operands, &key))
+    ) -> Option<Rc<OperatorDescriptor>> {
+        let unwritten = operands.try_into().ok().map(|both| implied(op, both, position));
+        let mut mentions =
+            [written(op, position)].into_iter().chain(unwritten).filter(|_| self.has_operators());
+        mentions.find_map(|mention| self.operator_for(op, operands, &mention))
     }
 
     /// Whether [`Self::implied_operator`] finds an operator.
     pub(super) fn implies_operator(&self, op: &str, operands: [&Typed; 2], position: u32) -> bool {
         self.has_operators()
-            && self.operator_for(op, &operands, &implied_key(op, operands, position)).is_some()
+            && self.operator_for(op, &operands, &implied(op, operands, position)).is_some()
     }
 
     /// Binds a user-defined comparison for a clause such as IN, BETWEEN or CASE. Returns `None` if none applies.
@@ -394,7 +401,7 @@ impl<'a> Binder<'a> {
         if !self.has_operators() {
             return Ok(None);
         }
-        let value = self.operator_call(op, &operands, &implied_key(op, operands, position))?;
+        let value = self.operator_call(op, &operands, implied(op, operands, position))?;
         value.map(|test| self.boolean(test, "a comparison")).transpose()
     }
 
@@ -412,9 +419,9 @@ impl<'a> Binder<'a> {
             && self.has_operators()
             && !operands.into_iter().all(super::row::is_constructor)
             && let Some(operator) =
-                self.operator_for(op, &operands, &implied_key(op, operands, position))
+                self.operator_for(op, &operands, &implied(op, operands, position))
         {
-            self.record_routine(&single(&format!("{IMPLIED}{number}"), position), operator.oid);
+            self.record_object(MentionKind::Comparison(number).at(position), operator.oid);
         }
         Ok(self.compare(op, compare, left, right, position)?.expr)
     }
@@ -428,25 +435,21 @@ impl<'a> Binder<'a> {
     /// Returns the name of an operator with a schema. It keeps the schema if a user has defined such an operator.
     #[cold]
     fn qualified_symbol<'o>(&self, op: &'o str, position: u32) -> &'o str {
-        let is_defined =
-            !self.visible_operators(&operator_name(op, position), &single(op, position)).is_empty();
+        let is_defined = !self.visible_operators(op, &written(op, position)).is_empty();
         if is_defined { op } else { self.without_extension_schema(op) }
     }
 
-    /// Binds the user-defined operator for some operands, and records it under a key.
+    /// Binds the user-defined operator for some operands, and records it.
     fn operator_call(
         &mut self,
         op: &str,
         operands: &[&Typed],
-        key: &ObjectName,
+        mention: Mention,
     ) -> Result<Option<Typed>, SqlError> {
-        let Some(operator) = self.operator_for(op, operands, key) else { return Ok(None) };
-        let (RoutineForm::Operator(function, _), position) = (&operator.form, key.position())
-        else {
-            return Ok(None);
-        };
-        self.require_schema(key, &operator.schema)?;
-        self.record_routine(key, operator.oid);
+        let Some(operator) = self.operator_for(op, operands, &mention) else { return Ok(None) };
+        let position = mention.position;
+        self.require_schema(&operator_name(op, position), &operator.schema)?;
+        self.record_object(mention, operator.oid);
         shardforge_base::budget::steps(
             operands
                 .iter()
@@ -457,30 +460,25 @@ impl<'a> Binder<'a> {
                 })
                 .sum(),
         );
-        self.function_call(*function, operands.iter().copied().cloned().collect(), position)
+        self.function_call(operator.function, operands.iter().copied().cloned().collect(), position)
             .map(Some)
     }
 
-    /// Returns the user-defined cast between two types, with the key under which a definition records it.
+    /// Returns the user-defined cast between two types.
     pub(super) fn cast_for(
         &self,
         from: &DataType,
         to: &DataType,
         context: CastContext,
-    ) -> Option<(&'a Rc<RoutineDescriptor>, ObjectName)> {
+    ) -> Option<&'a Rc<CastDescriptor>> {
         if !self.has_operators() {
             return None;
         }
-        let name = ObjectName {
-            parts: ["pg_catalog", "cast"].map(|text| Name::new(text, true, 0)).into(),
-        };
-        let key = single(&format!("{} as {}", from.oid(), to.oid()), 0);
-        let found = self.visible_operators(&name, &key).into_iter().find(|cast| {
-            matches!(cast.form, RoutineForm::Cast(_, needed) if needed <= context)
-                && cast.count_domains() == 0
-                && cast.signature().map(DataType::oid).eq([from.oid(), to.oid()])
-        });
-        found.map(|cast| (cast, key))
+        // As in PostgreSQL, a cast from or to a domain never applies.
+        let types = [from.oid(), to.oid()];
+        let mention = MentionKind::Cast(types).at(0);
+        let all = self.visible(&mention, |scope| scope.catalog.casts(scope.database).collect());
+        all.into_iter().find(|cast| cast.context <= context && cast.declared_oids() == types)
     }
 
     /// Whether a user has defined a cast to a type of a user.
@@ -488,25 +486,22 @@ impl<'a> Binder<'a> {
         let Some(scope) = self.names.scope().filter(|_| ty.user_oid().is_some()) else {
             return false;
         };
-        scope.catalog.operators(scope.database).any(|routine| {
-            matches!(routine.form, RoutineForm::Cast(..)) && routine.signature().nth(1) == Some(ty)
-        })
+        scope.catalog.casts(scope.database).any(|cast| cast.target.ty == *ty)
     }
 
     /// Applies a cast that [`Self::cast_for`] has returned.
     pub(super) fn defined_cast(
         &mut self,
-        cast: &Rc<RoutineDescriptor>,
-        key: ObjectName,
+        cast: &CastDescriptor,
         value: Typed,
         to: &DataType,
         context: CastContext,
     ) -> Result<Typed, SqlError> {
-        self.record_routine(&key, cast.oid);
+        self.record_object(MentionKind::Cast(cast.declared_oids()).at(0), cast.oid);
         let position = value.position;
-        let value = match cast.form {
+        let value = match cast.method {
             // WITHOUT FUNCTION: only the type of the value changes.
-            RoutineForm::Cast(Some(function), _) if function == FunctionId::RELABEL.0 => {
+            CastMethod::Binary => {
                 let [source, target] =
                     [&value.ty, to].map(|ty| Expr::constant(Datum::Oid(ty.oid())));
                 let args = vec![value.expr, source, target];
@@ -518,7 +513,7 @@ impl<'a> Binder<'a> {
                 )
             }
             // WITH FUNCTION: the function may also take the type modifier, and whether the cast is explicit.
-            RoutineForm::Cast(Some(function), _) => {
+            CastMethod::Function(function) => {
                 let routine = self.names.scope().and_then(|scope| scope.catalog.routine(function));
                 let built_in =
                     || functions::by_id(FunctionId(function)).map_or(1, |def| def.args.len());
@@ -539,7 +534,7 @@ impl<'a> Binder<'a> {
                 self.function_call(function, args.collect(), position)?
             }
             // WITH INOUT: the value is converted through its text.
-            _ => cast_to(
+            CastMethod::Text => cast_to(
                 cast_to(value, &DataType::Text, CastContext::Explicit)?,
                 &to.without_modifier(),
                 CastContext::Explicit,

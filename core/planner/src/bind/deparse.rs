@@ -1,14 +1,14 @@
 //! Shows stored texts to a session: with the present names of their objects, and their literals in the session's styles.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use super::members::MemberUses;
 use super::reserved::has_reserved_signature;
 use super::stored::StoredKind;
 use crate::catalog::lookup::{CatalogScope, extension_of, shown_schema};
+use crate::catalog::operator::OperatorDescriptor;
 use crate::catalog::routine::RoutineDescriptor;
-use crate::catalog::stored::{IMPLIED, StoredSql, arbiter_key, call_key, collation_key, type_key};
+use crate::catalog::stored::{Mention, MentionKind, StoredSql, type_key};
 use shardforge_base::codec::Reader;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName};
@@ -45,12 +45,11 @@ impl Spelling<'_> {
         for (key, literal) in &resolved.literals {
             literals.extend(literal.positions.iter().map(|at| (*at, (key, &literal.value))));
         }
+        let object =
+            |kind: MentionKind, name: &ObjectName| resolved.object(&kind.at(name.position()));
         let relation = |name: &ObjectName| {
-            let oid = resolved
-                .routines
-                .get(&(name.position(), String::new()))
-                .filter(|oid| **oid != 0)?;
-            Some(Datum::Oid(*oid).to_brief_text(&DataType::Regclass, &self.options))
+            let oid = object(MentionKind::Relation, name)?;
+            Some(Datum::Oid(oid).to_brief_text(&DataType::Regclass, &self.options))
         };
 
         // Replace each name with the present name of its object, and print each literal in the session's style.
@@ -64,8 +63,8 @@ impl Spelling<'_> {
             {
                 Some(text)
             }
-            TextPart::Function(name) => match resolved.routines.get(&call_key(name)) {
-                Some(oid) => Some(self.routine_name(*oid)),
+            TextPart::Function(name) => match resolved.object(&Mention::call(name)) {
+                Some(oid) => Some(self.routine_name(oid)),
                 None if functions::candidates(&name.name().text).is_empty() => {
                     Some(self.defined_type(resolved.types.get(&type_key(name))?.0))
                 }
@@ -89,13 +88,11 @@ impl Spelling<'_> {
                     fields.find(|((_, field_name), _)| *field_name == name.name().text)?;
                 Some(quote_ident(&catalog.table_by_oid(*table)?.column_by_id(*id)?.name))
             }
-            TextPart::Name(name)
-                if let Some(oid) = resolved.routines.get(&arbiter_key(name.position())) =>
-            {
-                Some(quote_ident(catalog.relation_by_oid(*oid)?.name()))
+            TextPart::Name(name) if let Some(oid) = object(MentionKind::Constraint, name) => {
+                Some(quote_ident(catalog.relation_by_oid(oid)?.name()))
             }
-            TextPart::Name(name) => match resolved.routines.get(&collation_key(name)) {
-                Some(oid) => self.scope.shown_collation(*oid),
+            TextPart::Name(name) => match object(MentionKind::Collation, name) {
+                Some(oid) => self.scope.shown_collation(oid),
                 None => column(name),
             },
             TextPart::Symbol(position, text) => self.marked(stored, members, position, text),
@@ -122,15 +119,17 @@ impl Spelling<'_> {
             let schema = self.scope.hidden_extension(*oid).filter(|_| !has_schema)?;
             Some(operator_mark(*number, &quote_ident(schema), symbol))
         });
-        let all = stored.resolved.routines.range((position, String::new())..);
-        let marks = all.take_while(|(key, _)| key.0 == position).filter_map(|((_, key), oid)| {
-            let operator = self.scope.catalog.routine(*oid)?;
-            let number = key.strip_prefix(IMPLIED).and_then(|digits| digits.parse().ok());
-            let is_bare = number.is_some() || *key == operator.name && !has_schema;
-            (operator.kind() == "operator"
-                && is_bare
-                && !self.scope.path.contains(&operator.schema))
-            .then(|| operator_mark(number, &quote_ident(&operator.schema), &operator.name))
+        let later = stored.resolved.objects.range(MentionKind::Relation.at(position)..);
+        let here = later.take_while(|(mention, _)| mention.position == position);
+        let marks = here.filter_map(|(mention, oid)| {
+            let operator = self.scope.catalog.defined::<OperatorDescriptor>(*oid)?;
+            let number = match &mention.kind {
+                MentionKind::Comparison(number) => Some(*number),
+                MentionKind::Operator(name) if *name == operator.name && !has_schema => None,
+                _ => return None, // has its schema, or is not shown
+            };
+            (!self.scope.path.contains(&operator.schema))
+                .then(|| operator_mark(number, &quote_ident(&operator.schema), &operator.name))
         });
         // Of two marks for one comparison the later one counts.
         let marks = String::from_iter(built_in.chain(marks));
@@ -169,7 +168,7 @@ impl Spelling<'_> {
         let Some(routine) = self.scope.catalog.routine(oid) else { return oid.to_string() };
 
         let is_visible = functions::candidates(&routine.name).is_empty()
-            && self.scope.routines(&bare_name(routine)).iter().any(|found| found.oid == oid);
+            && self.scope.routines(&bare_name(&routine.name)).iter().any(|found| found.oid == oid);
         let path = if is_visible { self.scope.path } else { &[] };
         CatalogScope { path, ..self.scope }.qualified(&routine.schema, &routine.name)
     }
@@ -177,7 +176,9 @@ impl Spelling<'_> {
     /// Does the same for a call whose arguments have exactly the types of the parameters.
     pub(super) fn exact_routine_name(self, routine: &RoutineDescriptor) -> String {
         let types = Vec::from_iter(routine.declared_oids());
-        let is_visible = is_first(routine, self.scope.routines(&bare_name(routine)))
+        let all = self.scope.routines(&bare_name(&routine.name));
+        let first = all.iter().find(|other| other.declared_oids().eq(routine.declared_oids()));
+        let is_visible = first.is_some_and(|first| first.oid == routine.oid)
             && !has_reserved_signature(&routine.name, &types)
             && functions::candidates(&routine.name).iter().all(|def| {
                 def.args != types
@@ -188,22 +189,19 @@ impl Spelling<'_> {
     }
 
     /// Whether the symbol of a user's operator refers to it, for operands with exactly its types.
-    pub(super) fn finds_operator(self, operator: &RoutineDescriptor) -> bool {
+    pub(super) fn finds_operator(self, operator: &OperatorDescriptor) -> bool {
         let types = Vec::from_iter(operator.declared_oids());
-        is_first(operator, self.scope.operators(&bare_name(operator)))
+        self.scope
+            .operators(&bare_name(&operator.name))
+            .iter()
+            .any(|found| found.oid == operator.oid)
             && !has_reserved_signature(&operator.name, &types)
             && functions::operators(&operator.name).iter().all(|def| def.function.args != types)
     }
 }
 
-fn bare_name(routine: &RoutineDescriptor) -> ObjectName {
-    ObjectName { parts: vec![Name::new(&routine.name, true, 0)] }
-}
-
-/// Whether a routine is the first one with its types.
-fn is_first(routine: &RoutineDescriptor, all: Vec<&Rc<RoutineDescriptor>>) -> bool {
-    let first = all.into_iter().find(|other| other.declared_oids().eq(routine.declared_oids()));
-    first.is_some_and(|other| other.oid == routine.oid)
+fn bare_name(name: &str) -> ObjectName {
+    ObjectName { parts: vec![Name::new(name, true, 0)] }
 }
 
 /// Splits a name at its dots. Parts without quotes are converted to lower case.

@@ -7,8 +7,8 @@ use super::binder::Binder;
 use super::deparse::Spelling;
 use super::operator::{comparison, pattern_flags};
 use crate::catalog::lookup::extension_of;
+use crate::catalog::operator::OperatorDescriptor;
 use crate::catalog::routine::RoutineDescriptor;
-use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::identifier::quote_ident;
 use shardforge_value::functions::{self, FunctionDef};
 use shardforge_value::types::type_table::oid;
@@ -18,24 +18,30 @@ pub(super) fn extension_with(function: &FunctionDef) -> Option<&'static str> {
     extension_of(function.oid).or((function.name == "gen_random_uuid").then_some("pgcrypto"))
 }
 
-/// Whether an extension has a function or an operator with the name and the argument types of a routine.
-pub fn repeats_member(routine: &RoutineDescriptor, extension: &str) -> bool {
-    let name = routine.name.as_str();
+fn is_member_with(function: &FunctionDef, extension: &str, types: &[u32]) -> bool {
+    extension_with(function) == Some(extension) && function.args == types
+}
+
+/// Whether an extension has a function with the name and the argument types of a routine.
+pub fn repeats_function(routine: &RoutineDescriptor, extension: &str) -> bool {
     let types = Vec::from_iter(routine.declared_oids());
-    let is_member = |oid: u32| extension_of(oid) == Some(extension);
-    let is_same = |def: &FunctionDef| extension_with(def) == Some(extension) && def.args == types;
-    if !matches!(routine.form, RoutineForm::Operator(..)) {
-        return routine.form.is_callable()
-            && functions::candidates(name).iter().any(|def| is_same(def));
-    }
+    functions::candidates(&routine.name).iter().any(|def| is_member_with(def, extension, &types))
+}
+
+/// Whether an extension has an operator with the name and the operand types of that of a user.
+pub fn repeats_operator(operator: &OperatorDescriptor, extension: &str) -> bool {
+    let name = operator.name.as_str();
+    let types = Vec::from_iter(operator.declared_oids());
     // Comparisons and patterns have no overloads.
     let is_special = match types[..] {
         [oid::CITEXT, oid::CITEXT | oid::TEXT] if pattern_flags(name).is_some() => true,
         [left, right] => left == right && comparison(name).is_some(),
         _ => false,
     };
-    is_special && is_member(types[0])
-        || functions::operators(name).iter().any(|operator| is_same(operator.function))
+    is_special && extension_of(types[0]) == Some(extension)
+        || functions::operators(name)
+            .iter()
+            .any(|def| is_member_with(def.function, extension, &types))
 }
 
 impl Binder<'_> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::binder::{Binder, Typed};
 use super::registry::Candidate;
 use super::row::{only_if, parts};
-use crate::catalog::routine_form::RoutineForm;
+use crate::catalog::cast::CastMethod;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_value::expr::Expr;
@@ -42,7 +42,7 @@ impl Binder<'_> {
             _ => ty
                 .user_oid()
                 .and_then(|_| self.cast_for(ty, &DataType::Json, CastContext::Explicit))
-                .is_some_and(|cast| matches!(cast.0.form, RoutineForm::Cast(Some(_), _))),
+                .is_some_and(|cast| cast.method != CastMethod::Text),
         }
     }
 

@@ -93,7 +93,7 @@ pub use collation::{
 };
 pub use default_call::{DEFAULT_CALL, bind_column_default, bind_parameter_default};
 pub use defined::{bind_function, find_function};
-pub use extension_operator::repeats_member;
+pub use extension_operator::{repeats_function, repeats_operator};
 pub use members::MemberUses;
 pub use names::{Names, Relation, ViewColumn};
 pub use operator_class::named_class;
@@ -116,4 +116,4 @@ pub use types::{
     with_precision,
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
-pub use view::{ViewQuery, keyed_tables, named_columns, renames_columns, view_query};
+pub use view::{ViewQuery, named_columns, renames_columns, view_query};

@@ -4,7 +4,6 @@ use super::binder::{Binder, Typed};
 
 use super::expr::boolean;
 use super::registry::{self, Choice};
-use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, Literal};
 use shardforge_value::datum::Datum;
@@ -142,10 +141,9 @@ impl Binder<'_> {
     #[cold]
     pub(super) fn cast_operands(&self, op: &str, types: &[DataType]) -> Option<Vec<DataType>> {
         let scope = self.names.scope()?;
-        let targets = scope.catalog.operators(scope.database).filter_map(|routine| {
-            let RoutineForm::Cast(_, CastContext::Implicit) = routine.form else { return None };
-            routine.signature().nth(1)
-        });
+        let casts = scope.catalog.casts(scope.database);
+        let targets =
+            casts.filter(|cast| cast.context == CastContext::Implicit).map(|cast| &cast.target.ty);
         let mut found = Vec::new();
         for (to, at) in targets.flat_map(|to| (0..types.len()).map(move |at| (to, at))) {
             let mut new = types.to_vec();

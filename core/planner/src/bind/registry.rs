@@ -21,6 +21,8 @@ pub(super) struct Candidate {
     pub(super) returns: DataType,
     /// The user-defined routine that `function` calls.
     pub(super) routine: Option<Rc<RoutineDescriptor>>,
+    /// The OID of the user-defined operator.
+    pub(super) operator: Option<u32>,
     /// The positions in `args` that are the base types of domains. They are neither exact nor preferred.
     pub(super) domains: Vec<usize>,
 }
@@ -271,7 +273,7 @@ impl Candidate {
             args.push(DataType::from_oid(*oid, -1)?);
         }
         let returns = DataType::from_oid(function.returns, -1)?;
-        Some(Self { function, args, returns, routine: None, domains: Vec::new() })
+        Some(Self { function, args, returns, routine: None, operator: None, domains: Vec::new() })
     }
 
     /// Replaces pseudo-types in the parameters and in the result by the types of the arguments.

@@ -12,11 +12,12 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use super::binder::{Binder, Typed};
-use super::extension_operator::repeats_member;
+use super::extension_operator::repeats_operator;
 use super::operator::without_catalog;
 use super::registry::{Candidate, Choice, choose};
 use super::routine::caller_for;
 use crate::catalog::lookup::extension_of;
+use crate::catalog::operator::OperatorDescriptor;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{ExprKind, FunctionCall};
@@ -94,12 +95,12 @@ pub(super) fn is_reserved_function(name: &str) -> bool {
 }
 
 /// Whether a comparison or a pattern of PostgreSQL or of an extension hides a user's operator that is called by the name `op`.
-pub(super) fn is_reserved_operator(op: &str, operator: &RoutineDescriptor) -> bool {
+pub(super) fn is_reserved_operator(op: &str, operator: &OperatorDescriptor) -> bool {
     let types = Vec::from_iter(operator.declared_oids());
     let extension =
         types.first().copied().and_then(extension_of).filter(|_| SIGNATURES.contains_key(op));
     has_reserved_signature(op, &types)
-        || extension.is_some_and(|extension| repeats_member(operator, extension))
+        || extension.is_some_and(|extension| repeats_operator(operator, extension))
 }
 
 /// Whether PostgreSQL has a function, a comparison or a pattern operator with exactly these types.

@@ -13,7 +13,7 @@ use super::types::{self, built_in, built_in_rules, rules_in};
 use crate::catalog::lookup::extension_of;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use crate::catalog::routine::RoutineDescriptor;
-use crate::catalog::stored::{Resolutions, StoredSql, call_key, type_key};
+use crate::catalog::stored::{Mention, Resolutions, StoredSql, type_key};
 use shardforge_base::budget;
 use shardforge_base::codec::Reader;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -186,7 +186,7 @@ impl<'a> Binder<'a> {
 
     /// Returns the OID of the routine to which a call was resolved.
     pub(super) fn resolved_routine(&self, name: &ObjectName) -> Option<u32> {
-        self.resolver.resolved()?.routines.get(&call_key(name)).copied()
+        self.resolver.resolved()?.object(&Mention::call(name))
     }
 
     /// Returns the user-defined routines that a call may refer to.
@@ -212,7 +212,14 @@ impl<'a> Binder<'a> {
     /// Records the routine that was chosen for a call.
     pub(super) fn record_routine(&mut self, name: &ObjectName, oid: u32) {
         if let NameResolver::New { resolved, .. } = &mut self.resolver {
-            resolved.routines.insert(call_key(name), oid);
+            resolved.objects.insert(Mention::call(name), oid);
+        }
+    }
+
+    /// Records the object of another mention.
+    pub(super) fn record_object(&mut self, mention: Mention, oid: u32) {
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            resolved.objects.insert(mention, oid);
         }
     }
 
@@ -380,13 +387,13 @@ impl<'a> Binder<'a> {
         else {
             return Ok(None);
         };
-        let found = scope.search_object(to.oid(), &super::deparse::object_name(text)).ok();
-        let Some(object) = found.and_then(|oid| scope.catalog.routine(oid)) else {
+        let found = scope.find_search_object(to.oid(), &super::deparse::object_name(text));
+        let Some(object) = found.and_then(|oid| scope.catalog.summary(oid)) else {
             return Ok(None);
         };
-        self.names.use_schema(&object.schema)?;
+        self.names.use_schema(object.schema)?;
         Ok(Some(Typed::new(
-            Expr::Const(object_value(to.oid(), object.oid), to.clone()),
+            Expr::Const(object_value(to.oid(), object.address.oid()), to.clone()),
             to.clone(),
             value.position,
         )))

@@ -9,6 +9,7 @@ use super::call::types_of;
 use super::default_call::{bind_parameter_default, keep_owner};
 use super::polymorphic::{ActualDomains, ActualTypes, is_generic};
 use super::registry::{self, Candidate, Choice};
+use super::resolution::NameResolver;
 use super::row::part;
 use super::types::restricted;
 use crate::catalog::authorize::{Operation, Requirement};
@@ -78,6 +79,27 @@ pub(super) fn caller_for(volatility: char) -> FunctionId {
     FunctionId::ROUTINES["is".find(volatility).unwrap_or(2)]
 }
 
+/// Returns the candidate for a routine or an operator, unless the arguments for its polymorphic parameters do not fit.
+pub(super) fn candidate(
+    declared: Vec<DataType>,
+    types: &[DataType],
+    volatility: char,
+    returns: impl FnOnce() -> DataType,
+) -> Option<Candidate> {
+    ActualTypes::of(&declared, types).filter(|_| declared.len() == types.len())?;
+    Some(Candidate {
+        function: functions::by_id(caller_for(volatility))?,
+        args: declared
+            .into_iter()
+            .map(|ty| if is_generic(&ty) { DataType::Any } else { ty })
+            .collect(),
+        returns: returns(),
+        routine: None,
+        operator: None,
+        domains: Vec::new(),
+    })
+}
+
 impl Binder<'_> {
     /// Returns a routine as a candidate, unless the arguments for its polymorphic parameters do not fit.
     pub(super) fn routine_candidate(
@@ -86,17 +108,9 @@ impl Binder<'_> {
         declared: Vec<DataType>,
         types: &[DataType],
     ) -> Option<Candidate> {
-        ActualTypes::of(&declared, types).filter(|_| declared.len() == types.len())?;
-        Some(Candidate {
-            function: functions::by_id(caller_for(routine.options.volatility))?,
-            args: declared
-                .into_iter()
-                .map(|ty| if is_generic(&ty) { DataType::Any } else { ty })
-                .collect(),
-            returns: routine.result(),
-            routine: Some(Rc::clone(routine)),
-            domains: Vec::new(),
-        })
+        let returns = || routine.result();
+        let candidate = candidate(declared, types, routine.options.volatility, returns)?;
+        Some(Candidate { routine: Some(Rc::clone(routine)), ..candidate })
     }
 
     /// Chooses among built-in functions and routines. Of routines with the same argument types, that in an earlier schema
@@ -430,8 +444,11 @@ impl Binder<'_> {
         };
         let variable = names[parts..].iter().try_fold(whole, field);
         // In a resolved body, a column that is added later does not hide a parameter.
-        let key = ObjectName { parts: vec![Name { text: String::new(), position }] };
-        if precedence == NamePrecedence::Variable || self.resolved_routine(&key).is_some() {
+        let is_parameter = self
+            .resolver
+            .resolved()
+            .is_some_and(|resolved| resolved.parameters.contains(&position));
+        if precedence == NamePrecedence::Variable || is_parameter {
             self.respell(names, || {
                 let routine = self
                     .inlined
@@ -447,7 +464,9 @@ impl Binder<'_> {
         // Unless the variable takes precedence, a column with this name wins or makes the name ambiguous.
         match self.column(names, position) {
             Err(_) if !self.resolver.is_stored() => {
-                self.record_routine(&key, 0);
+                if let NameResolver::New { resolved, .. } = &mut self.resolver {
+                    resolved.parameters.insert(position);
+                }
                 variable
             }
             Ok(_) if variable.is_ok() && precedence == NamePrecedence::Neither => {

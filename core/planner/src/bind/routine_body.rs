@@ -13,7 +13,7 @@ use super::resolution::{Definer, NameResolver};
 use super::scope::{Scope, ScopeColumn};
 use crate::catalog::objects::{ViewTable, ViewUse};
 use crate::catalog::routine::RoutineDescriptor;
-use crate::catalog::stored::StoredSql;
+use crate::catalog::stored::{MentionKind, StoredSql};
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
@@ -45,9 +45,9 @@ pub fn define_statement(
     let ((_, fields), _) = binder.nested(|binder| binder.statement(statement))?;
     if let Some((body, call)) = body.zip(binder.inlined) {
         binder.resolver.finish(body);
-        body.resolved
-            .routines
-            .extend(call.relations.take().into_iter().map(|(at, oid)| ((at, String::new()), oid)));
+        for (position, oid) in call.relations.take() {
+            body.resolved.objects.insert(MentionKind::Relation.at(position), oid);
+        }
     }
     Ok(fields.into_iter().map(|field| field.ty).collect())
 }

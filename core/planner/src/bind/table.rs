@@ -11,6 +11,7 @@ use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::target::filtered;
 use crate::catalog::standard_domains::standard_collation;
+use crate::catalog::stored::MentionKind;
 use crate::plan::{LogicalPlan, RowLock, RowLockTarget, ScanSource};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -165,8 +166,8 @@ impl Binder<'_> {
             let oid = self
                 .resolver
                 .resolved()
-                .and_then(|resolved| resolved.routines.get(&(name.position(), String::new())));
-            if let Some(found) = oid.and_then(|oid| self.names.relation_by_oid(*oid)) {
+                .and_then(|resolved| resolved.object(&MentionKind::Relation.at(name.position())));
+            if let Some(found) = oid.and_then(|oid| self.names.relation_by_oid(oid)) {
                 return Ok(found);
             }
             let message = format!("relation \"{name}\" of a stored query was not resolved");

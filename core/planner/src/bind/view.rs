@@ -177,15 +177,6 @@ pub fn named_columns(
     mentions_of(view, names).map(|mentions| mentions.columns)
 }
 
-/// Returns the OIDs of the tables on whose primary keys a GROUP BY of a view relies.
-///
-/// # Errors
-///
-/// Those of the query.
-pub fn keyed_tables(view: &ViewDescriptor, names: &dyn Names) -> Result<BTreeSet<u32>, SqlError> {
-    mentions_of(view, names).map(|mentions| mentions.keyed)
-}
-
 fn mentions_of(view: &ViewDescriptor, names: &dyn Names) -> Result<Mentions, SqlError> {
     let query = shardforge_parser::parse_query(&view.query.text)?;
     let mut binder = Binder::new(names, &[]);

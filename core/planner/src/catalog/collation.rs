@@ -5,18 +5,22 @@ use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
+use super::defined::DefinedObject;
 use super::descriptor::{IndexDescriptor, TableDescriptor};
 use super::lookup::CatalogScope;
 use super::objects::TypeShape;
-use super::routine_form::RoutineForm;
 use super::snapshot::{Catalog, PG_CATALOG};
+use super::system_table::{Descriptor, SystemTable};
 use shardforge_base::codec::is_default;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::{self, Format};
 use shardforge_base::identifier::quote_ident;
-use shardforge_parser::ast::{ObjectName, RoutineKind};
+use shardforge_base::key::Key;
+use shardforge_parser::ast::ObjectName;
 use shardforge_value::collation::{COLLATOR_VERSION, sort_key, string_rule};
 use shardforge_value::datum::Datum;
 use shardforge_value::types::bounds::WorkBudget;
+use shardforge_value::types::record::RowType;
 
 /// The collation of a value. `None` stands for the default, and for a type without collations.
 pub type Collation = Option<Arc<Derivation>>;
@@ -47,6 +51,34 @@ const LOCALES: &str = "und af am ar as az be bg bn bo br bs bs-Cyrl ca ceb chr c
     nn no om or pa pl ps pt ro ru sa se si sk sl smn so sq sr sr-Latn sv sw ta te th tk to tr ug uk ur uz vi wae wo xh yi yo zh zh-Hans \
     zh-Hant zu cs-CZ da-DK de-AT de-CH de-DE el-GR en-AU en-CA en-GB en-US es-ES es-MX fa-AF fi-FI fr-CA fr-FR hu-HU it-IT ja-JP ko-KR \
     nb-NO nl-NL pl-PL pt-BR pt-PT ru-RU sv-SE tr-TR uk-UA zh-CN zh-HK zh-TW";
+
+/// A collation of a user.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CollationDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// The OID of its database.
+    pub database: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The OID of its owner.
+    pub owner: u32,
+    /// What it does.
+    pub definition: CollationDefinition,
+}
+
+impl Descriptor for CollationDescriptor {
+    const TABLE: SystemTable = SystemTable::Collations;
+    const FORMAT: Format = format::COLLATION;
+    crate::named_codec!();
+
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.database, &[&self.schema, &self.name])
+    }
+}
 
 /// What a collation does.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -201,17 +233,29 @@ impl Catalog {
 
     /// Returns the name and the definition of a collation.
     pub fn collation(&self, oid: u32) -> Option<(&str, &CollationDefinition)> {
-        match self.routine(oid).map(|routine| (&routine.name, &routine.form)) {
-            Some((name, RoutineForm::Collation(definition))) => {
-                Some((name.as_str(), &**definition))
-            }
-            _ => BUILT_IN_COLLATIONS.get(&oid).map(|entry| (entry.0.as_str(), &entry.1)),
+        match self.defined::<CollationDescriptor>(oid) {
+            Some(collation) => Some((collation.name.as_str(), &collation.definition)),
+            None => BUILT_IN_COLLATIONS.get(&oid).map(|entry| (entry.0.as_str(), &entry.1)),
         }
     }
 
     /// Returns the name of a collation for messages. `None` stands for the default.
     pub fn collation_name(&self, oid: Option<u32>) -> &str {
         oid.and_then(|oid| self.collation(oid)).map_or("default", |collation| collation.0)
+    }
+
+    /// Returns the OID of the collation of the field at a position, unless it is the default.
+    pub fn field_collation(&self, row: &RowType, at: usize) -> Option<u32> {
+        if let Some(table) = self.table_by_oid(row.oid) {
+            return table.columns.get(at)?.tuning.collation;
+        } else if let Some(view) = self.view_by_oid(row.oid) {
+            return view.settings.collations.get(&at).copied();
+        }
+        let declared_collation = self
+            .types
+            .get(&row.oid)
+            .and_then(|user_type| user_type.descriptor.field_rules.get(at)?.collation);
+        declared_collation.or_else(|| self.domain_collation(row.rules_at(at).domain))
     }
 
     /// Returns the collation of a domain or of its arrays, unless it is the default.
@@ -224,34 +268,39 @@ impl Catalog {
     }
 }
 
+/// Returns the error 42704.
+pub fn missing_collation(name: &ObjectName) -> SqlError {
+    let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+}
+
 impl CatalogScope<'_> {
+    /// Returns the OID of the collation with a name, or `None` if there is none.
+    pub fn find_collation(self, name: &ObjectName) -> Option<u32> {
+        let built_in = Some(&*name.name().text)
+            .filter(|_| name.schema().is_none_or(|schema| schema.text == PG_CATALOG));
+        built_in
+            .and_then(listed)
+            .or_else(|| Some(self.named::<CollationDescriptor>(name)?.oid))
+            .or_else(|| built_in.and_then(built_in_collation))
+    }
+
     /// Returns the OID of the collation with a name.
     ///
     /// # Errors
     ///
     /// 42704 if there is none.
     pub fn collation(self, name: &ObjectName) -> Result<u32, SqlError> {
-        let built_in = Some(&*name.name().text)
-            .filter(|_| name.schema().is_none_or(|schema| schema.text == PG_CATALOG));
-        let user_defined =
-            || self.linguistic(RoutineKind::Collation, name).map(|routine| routine.oid);
-        built_in
-            .and_then(listed)
-            .or_else(user_defined)
-            .or_else(|| built_in.and_then(built_in_collation))
-            .ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::UNDEFINED_OBJECT,
-                    format!("collation \"{name}\" for encoding \"UTF8\" does not exist"),
-                )
-            })
+        self.find_collation(name).ok_or_else(|| missing_collation(name))
     }
 
     /// Returns the name by which the session finds a collation.
     pub fn shown_collation(self, oid: u32) -> Option<String> {
         let (name, _) = self.catalog.collation(oid)?;
-        let Some(routine) = self.catalog.routine(oid) else { return Some(quote_ident(name)) };
-        Some(self.shown_unless_hidden(routine, |name| self.collation(name).ok()))
+        let Some(collation) = self.catalog.defined::<CollationDescriptor>(oid) else {
+            return Some(quote_ident(name));
+        };
+        Some(self.shown_unless_hidden(collation.summary(), |name| self.find_collation(name)))
     }
 }
 

@@ -20,7 +20,7 @@ use super::index::IndexOptions;
 use super::inheritance::Inheritance;
 use super::objects::{MaterializedView, TypeRules};
 use super::partition::{ParentTable, Partitioning};
-use super::publication::{Publication, PublicationEntry};
+use super::publication::PublicationEntry;
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use super::subscription::Subscription;
@@ -61,9 +61,6 @@ pub struct DatabaseDescriptor {
     /// `IS_TEMPLATE`, which prevents its DROP.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_template: bool,
-    /// Its publications.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub publications: Vec<Publication>,
     /// Whether transactions record the changes of its published tables. It is set while a replication slot needs them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub records_changes: bool,
@@ -137,6 +134,11 @@ impl ColumnDescriptor {
     /// Returns the id of the index that stores its large values. They are removed like a dropped index when the column is gone.
     pub fn large_index(&self) -> IndexId {
         IndexId(0xffff_0000 | u32::from(self.id))
+    }
+
+    /// Returns the OID of the column's domain or other user-defined type.
+    pub fn user_type(&self) -> Option<u32> {
+        self.rules.domain.or(self.ty.user_oid())
     }
 
     /// Whether its value is computed from the other columns of the row.

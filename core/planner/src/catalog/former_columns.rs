@@ -4,6 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cast::CastDescriptor;
+use super::dependency::HasReferences;
+use super::operator::OperatorDescriptor;
 use super::routine::RoutineDescriptor;
 use super::snapshot::{Catalog, Relation};
 use super::stored::Resolutions;
@@ -25,10 +28,15 @@ impl Catalog {
     /// Returns the OIDs of the tables and views whose rows a resolved body reads, writes, or gets from a parameter or call.
     pub fn row_sources(&self, routine: &RoutineDescriptor) -> BTreeSet<u32> {
         let Some(resolved) = &routine.resolved else { return BTreeSet::new() };
-        let mut all = BTreeSet::from_iter(routine.uses());
-        all.extend(
-            resolved.routines.values().filter_map(|oid| self.routine(*oid)?.returns.user_oid()),
-        );
+        let stated = routine.dependencies();
+        let mut all = BTreeSet::from_iter(stated.iter().filter_map(|edge| edge.referenced.oid()));
+        let result_of = |oid: u32| {
+            let of_routine = self.routine(oid).map(|called| &called.returns);
+            of_routine
+                .or_else(|| Some(&self.defined::<OperatorDescriptor>(oid)?.result.ty))
+                .or_else(|| Some(&self.defined::<CastDescriptor>(oid)?.target.ty))
+        };
+        all.extend(resolved.objects.values().filter_map(|oid| result_of(*oid)?.user_oid()));
         all.extend(resolved.fields.keys().map(|(oid, _)| *oid));
         all.retain(|oid| {
             matches!(self.relation_by_oid(*oid), Some(Relation::Table(_) | Relation::View(_)))

@@ -1,9 +1,13 @@
 //! Finds routines, types and the members of extensions by name.
 
+use super::address::ObjectAddress;
+use super::defined::{DefinedObject, ObjectSummary};
+use super::operator::OperatorDescriptor;
 use super::routine::RoutineDescriptor;
 use super::snapshot::{Catalog, Relation, UserType};
+use super::stored::MentionKind;
 use shardforge_base::identifier::quote_ident;
-use shardforge_parser::ast::{Name, ObjectName, RoutineKind};
+use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_value::functions::{self, FunctionDef, FunctionId};
 use shardforge_value::types::DataType;
 use std::cell::Cell;
@@ -88,7 +92,7 @@ impl<'a> CatalogScope<'a> {
     /// Also returns those that an extension hides. A call with defaults or named arguments can still mean them.
     pub fn callable(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         let all = self.catalog.present().routines(self.database);
-        self.visible(name, all.filter(|routine| routine.form.is_callable()))
+        self.visible(name, all, |first, later| first.declared_oids().eq(later.declared_oids()))
     }
 
     /// Returns the schemas of the search path that precede that of a built-in function.
@@ -98,51 +102,49 @@ impl<'a> CatalogScope<'a> {
         &self.path[..self.path.iter().position(|schema| schema == home).unwrap_or(unlisted)]
     }
 
-    /// Returns the operators and casts with a name, without those that an earlier schema hides.
-    pub fn operators(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
-        self.visible(name, self.catalog.operators(self.database))
+    /// Returns the operators with a name, without those that an earlier schema hides.
+    pub fn operators(self, name: &ObjectName) -> Vec<&'a Rc<OperatorDescriptor>> {
+        let all = self.catalog.operators(self.database);
+        self.visible(name, all, |first, later| first.declared_oids().eq(later.declared_oids()))
     }
 
     /// Returns the collation or the object of text search that a user has defined under a name.
-    pub fn linguistic(
-        self,
-        kind: RoutineKind,
-        name: &ObjectName,
-    ) -> Option<&'a Rc<RoutineDescriptor>> {
-        let all = self.catalog.present().routines(self.database);
-        self.visible(name, all.filter(|routine| routine.form.linguistic_kind() == Some(kind))).pop()
+    pub(super) fn named<D: DefinedObject>(self, name: &ObjectName) -> Option<&'a Rc<D>> {
+        self.visible(name, self.catalog.present().all_defined(self.database), |_, _| true).pop()
     }
 
     /// Returns the name of such an object. It has its schema unless `find` returns the object without it.
     pub(super) fn shown_unless_hidden(
         self,
-        routine: &RoutineDescriptor,
+        object: ObjectSummary<'_>,
         find: impl Fn(&ObjectName) -> Option<u32>,
     ) -> String {
-        let is_visible = find(&ObjectName { parts: vec![Name::new(&routine.name, true, 0)] })
-            == Some(routine.oid);
+        let bare_name = ObjectName { parts: vec![Name::new(object.name, true, 0)] };
+        let is_visible = find(&bare_name) == Some(object.address.oid());
         Self { path: if is_visible { self.path } else { &[] }, ..self }
-            .qualified(&routine.schema, &routine.name)
+            .qualified(object.schema, object.name)
     }
 
-    fn visible(
+    /// Returns the objects with a name in the order of their schemas. `hides` compares an earlier one with a later one.
+    fn visible<D: DefinedObject>(
         self,
         name: &ObjectName,
-        all: impl Iterator<Item = &'a Rc<RoutineDescriptor>>,
-    ) -> Vec<&'a Rc<RoutineDescriptor>> {
+        all: impl Iterator<Item = &'a Rc<D>>,
+        hides: impl Fn(&D, &D) -> bool,
+    ) -> Vec<&'a Rc<D>> {
         let text = &name.name().text;
-        let named: Vec<_> = all.filter(|routine| routine.name == *text).collect();
+        let named: Vec<_> = all.filter(|object| object.summary().name == text).collect();
         if named.is_empty() {
             return named;
         }
-        let mut found: Vec<&Rc<RoutineDescriptor>> = Vec::new();
+        let mut found: Vec<&Rc<D>> = Vec::new();
         // Any role can create temporary routines, so they must not replace others in a SECURITY DEFINER routine.
         let is_searched =
             |schema: &String| name.schema().is_some() || !schema.starts_with("pg_temp");
         for schema in self.schemas(name).into_iter().filter(is_searched) {
-            for routine in named.iter().filter(|routine| routine.schema == schema) {
-                if !found.iter().any(|first| first.declared_oids().eq(routine.declared_oids())) {
-                    found.push(routine);
+            for object in named.iter().filter(|object| object.summary().schema == schema) {
+                if !found.iter().any(|first| hides(first, object)) {
+                    found.push(object);
                 }
             }
         }
@@ -286,12 +288,14 @@ impl<'a> CatalogScope<'a> {
             || routine
                 .resolved
                 .iter()
-                .flat_map(|resolved| resolved.routines.keys())
-                .any(|(_, name)| !name.is_empty())
-            || self.catalog.present().routines(self.database).any(|other| {
-                exceeds_limit(1)
-                    || other.form.linguistic_kind().is_none()
-                        && body.contains(&other.name.to_lowercase())
+                .flat_map(|resolved| resolved.objects.keys())
+                .any(|mention| mention.kind != MentionKind::Relation)
+            || self.catalog.present().summaries(self.database).any(|other| {
+                let runs_code = matches!(
+                    other.address,
+                    ObjectAddress::Routine(_) | ObjectAddress::Operator(_) | ObjectAddress::Cast(_)
+                );
+                exceeds_limit(1) || runs_code && body.contains(&other.name.to_lowercase())
             })
     }
 

@@ -3,10 +3,14 @@
 //! A statement is bound against a [`snapshot::Catalog`], which is immutable and contains everything at one
 //! catalog version.
 
+pub mod address;
 pub mod authorize;
+pub mod cast;
 pub mod collation;
 pub mod compiled;
 pub mod counters;
+pub mod defined;
+pub mod dependency;
 pub mod descriptor;
 pub mod domain_default;
 pub mod foreign_key;
@@ -15,9 +19,11 @@ pub mod index;
 pub mod inheritance;
 pub mod lookup;
 pub mod objects;
+pub mod operator;
 pub mod operator_class;
 pub mod partition;
 pub mod publication;
+pub mod references;
 pub mod relation_key;
 pub mod renumber;
 pub mod routine;
@@ -34,6 +40,5 @@ pub mod text_search;
 pub mod tuning;
 pub mod update;
 mod usage;
-mod uses;
 pub mod vector_index;
 pub mod view_settings;

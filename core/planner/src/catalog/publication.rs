@@ -1,13 +1,16 @@
 //! Publications: which changes of which tables the consumers of replication slots get.
 //!
-//! A publication is a part of its database's descriptor, and a listed table has an entry in its own.
+//! A listed table has an entry in its own descriptor.
 
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::{IndexDescriptor, TableDescriptor};
 use super::snapshot::Catalog;
 use super::stored::{Resolutions, StoredSql};
+use super::system_table::{Descriptor, SystemTable};
 use shardforge_base::codec::is_default;
+use shardforge_base::format::{self, Format};
+use shardforge_base::key::Key;
 
 /// A kind of change. Its number is its position in [`PUBLISHED_ACTIONS`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -31,6 +34,8 @@ pub const PUBLISHED_ACTIONS: [&str; 4] = ["insert", "update", "delete", "truncat
 pub struct Publication {
     /// Its number.
     pub oid: u32,
+    /// The OID of its database.
+    pub database: u32,
     /// Its name.
     pub name: String,
     /// The role that owns it.
@@ -47,6 +52,16 @@ pub struct Publication {
     /// The OID of each listed schema, and that of its entry. The schema may have been dropped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub schemas: Vec<(u32, u32)>,
+}
+
+impl Descriptor for Publication {
+    const TABLE: SystemTable = SystemTable::Publications;
+    const FORMAT: Format = format::PUBLICATION;
+    crate::named_codec!();
+
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.database, &[&self.name])
+    }
 }
 
 /// The entry of a table in a publication.
@@ -121,9 +136,9 @@ impl TableDescriptor {
 }
 
 impl Catalog {
-    /// Returns the publications of the database with a name.
-    pub fn publications(&self, database: &str) -> &[Publication] {
-        self.database(database).map_or(&[], |descriptor| &descriptor.publications)
+    /// Returns the publications of a database, ordered by OID.
+    pub fn publications(&self, database: u32) -> &[Publication] {
+        self.publications.get(&database).map_or(&[], |all| all)
     }
 
     /// Returns how a publication contains the changes of a table, or `None` if it does not.

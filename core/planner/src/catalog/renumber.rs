@@ -9,11 +9,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cast::CastDescriptor;
+use super::collation::CollationDescriptor;
+use super::defined::DefinedObject;
 use super::descriptor::FIRST_USER_OID;
 use super::objects::CommentDescriptor;
+use super::operator::OperatorDescriptor;
+use super::routine::RoutineDescriptor;
 use super::security::AccessControl;
 use super::snapshot::{Catalog, Relation};
 use super::system_table::{Descriptor, SystemTable};
+use super::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use fields::HasOids;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
@@ -77,6 +83,11 @@ pub fn contains_oids(ty: &DataType) -> bool {
     is_oid(ty) || ty.has_row(&|row| row.types().any(is_oid))
 }
 
+/// Whether the objects of a schema are copied. Those of temporary schemas are not.
+fn lasts(schema: &str) -> bool {
+    !schema.starts_with("pg_temp_")
+}
+
 fn listed<'a, D: TemplateObject + 'a>(
     all: impl Iterator<Item = &'a D>,
     is_copied: impl Fn(&D) -> bool,
@@ -106,9 +117,6 @@ impl<'a> Renumbering<'a> {
     pub fn objects(&self, table: SystemTable) -> Vec<&'a dyn TemplateObject> {
         let catalog = self.catalog;
         let from = self.databases.0;
-
-        // Objects in temporary schemas are not copied.
-        let lasts = |schema: &str| !schema.starts_with("pg_temp_");
         match table {
             SystemTable::Schemas => {
                 listed(catalog.schemas.values().map(|schema| &**schema), |schema| {
@@ -126,11 +134,12 @@ impl<'a> Renumbering<'a> {
             SystemTable::Views => {
                 listed(catalog.views(from).map(|view| &**view), |view| lasts(&view.schema))
             }
-            SystemTable::Routines => {
-                listed(catalog.routines(from).map(|routine| &**routine), |routine| {
-                    lasts(&routine.schema)
-                })
-            }
+            SystemTable::Routines => self.defined::<RoutineDescriptor>(),
+            SystemTable::Operators => self.defined::<OperatorDescriptor>(),
+            SystemTable::Casts => self.defined::<CastDescriptor>(),
+            SystemTable::Collations => self.defined::<CollationDescriptor>(),
+            SystemTable::TextConfigurations => self.defined::<ConfigurationDescriptor>(),
+            SystemTable::TextDictionaries => self.defined::<DictionaryDescriptor>(),
             SystemTable::Extensions => {
                 listed(catalog.extensions(from).map(|extension| &**extension), |extension| {
                     lasts(&extension.schema)
@@ -168,12 +177,18 @@ impl<'a> Renumbering<'a> {
             | SystemTable::Databases
             | SystemTable::Principals
             | SystemTable::Counters
+            | SystemTable::Publications
             | SystemTable::Slots
             | SystemTable::Subscriptions
             | SystemTable::PreparedTransactions
             | SystemTable::DefaultSettings
             | SystemTable::Statistics => Vec::new(),
         }
+    }
+
+    fn defined<D: DefinedObject + TemplateObject>(&self) -> Vec<&'a dyn TemplateObject> {
+        let all = self.catalog.all_defined::<D>(self.databases.0).map(|object| &**object);
+        listed(all, |object| lasts(object.summary().schema))
     }
 
     /// As in PostgreSQL, the privileges on the database itself are not copied.

@@ -1,5 +1,6 @@
 //! Descriptors of functions, procedures and triggers.
 
+use super::defined::DeclaredType;
 use super::objects::TypeRules;
 use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
@@ -14,8 +15,10 @@ use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
-use std::rc::Rc;
 use std::sync::Arc;
+
+/// The OID of the language PL/pgSQL.
+pub const PLPGSQL: u32 = 13_546;
 
 /// A parameter of a routine.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -41,6 +44,11 @@ impl RoutineParameter {
         self.domain.unwrap_or_else(|| self.ty.oid())
     }
 
+    /// Returns its type with its domain.
+    pub fn declared_type(&self) -> DeclaredType {
+        DeclaredType { ty: self.ty.clone(), domain: self.domain }
+    }
+
     /// Returns the type of each argument for a VARIADIC parameter. `None` for other parameters, and if it is no array.
     pub fn variadic_element(&self) -> Option<DataType> {
         match self.ty.oid() {
@@ -52,7 +60,7 @@ impl RoutineParameter {
     }
 }
 
-/// A function or procedure.
+/// A function, procedure or aggregate.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoutineDescriptor {
@@ -107,8 +115,7 @@ impl RoutineDescriptor {
 
     /// Whether two routines of a database have the same schema, name and declared types.
     pub fn is_named_like(&self, other: &Self) -> bool {
-        self.form.linguistic_kind() == other.form.linguistic_kind()
-            && self.name == other.name
+        self.name == other.name
             && self.schema == other.schema
             && self.declared_oids().eq(other.declared_oids())
     }
@@ -155,11 +162,6 @@ impl RoutineDescriptor {
             RoutineForm::Code if self.options.is_procedure => "procedure",
             RoutineForm::Code | RoutineForm::Constructor => "function",
             RoutineForm::Aggregate(..) => "aggregate",
-            RoutineForm::Operator(..) => "operator",
-            RoutineForm::Cast(..) => "cast",
-            RoutineForm::Collation(_) => "collation",
-            RoutineForm::Configuration(_) => "text search configuration",
-            RoutineForm::Dictionary(..) => "text search dictionary",
         }
     }
 }
@@ -170,17 +172,7 @@ impl Descriptor for RoutineDescriptor {
     crate::named_codec!();
 
     fn key(&self) -> Key {
-        if self.form.linguistic_kind().is_some() {
-            return Self::TABLE.key_in(self.database, &[&self.schema, &self.name, self.kind()]);
-        }
-        // A stored type of a user has only the OID of its elements, so the key cannot contain that of its arrays.
-        let declared =
-            |input: &RoutineParameter| match (input.domain, &input.ty, input.ty.user_oid()) {
-                (None, ty, Some(element)) if ty.is_nested() => format!("{element}[][]"),
-                (None, DataType::Array(_), Some(element)) => format!("{element}[]"),
-                _ => input.declared_oid().to_string(), // is no array of a user's type
-            };
-        let types = Vec::from_iter(self.inputs().map(declared));
+        let types = Vec::from_iter(self.inputs().map(|input| input.declared_type().key()));
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
     }
 }
@@ -241,12 +233,5 @@ impl Catalog {
     pub fn is_strict(&self, oid: u32) -> bool {
         let built_in = || functions::by_id(FunctionId(oid)).is_some_and(|def| def.strict);
         self.routine(oid).map_or_else(built_in, |routine| routine.options.strict)
-    }
-
-    /// Returns the operators and casts of a database.
-    pub fn operators(&self, database: u32) -> impl Iterator<Item = &Rc<RoutineDescriptor>> {
-        let oids = self.present().operators.values();
-        oids.filter_map(|oid| self.routine(*oid))
-            .filter(move |operator| operator.database == database)
     }
 }

@@ -236,10 +236,12 @@ impl Catalog {
                 SUPERUSER_OID,
             )
             .filter(|_| CatalogScope { catalog: self, database, path: &[] }.has_built_in(oid, None))
+        } else if let Some(schema) = self.schemas(database).find(|schema| schema.oid == oid) {
+            found(database, SecuredKind::Schema, "schema", &schema.name, schema.owner)
         } else {
-            self.schemas(database).find(|schema| schema.oid == oid).and_then(|schema| {
-                found(database, SecuredKind::Schema, "schema", &schema.name, schema.owner)
-            })
+            // The remaining kinds have an owner, but no privileges.
+            let object = self.summary(oid)?;
+            found(object.database, SecuredKind::Routine, object.word, object.name, object.owner)
         }
     }
 
@@ -249,7 +251,7 @@ impl Catalog {
             .relations(database)
             .filter(|relation| relation.index().is_none())
             .map(Relation::oid)
-            .chain(self.routines(database).map(|routine| routine.oid))
+            .chain(self.summaries(database).map(|summary| summary.address.oid()))
             .chain(self.types(database).map(|user_type| user_type.descriptor.definition.oid))
             .chain(self.schemas(database).map(|schema| schema.oid));
         oids.chain([database]).filter_map(move |oid| self.secured(database, oid))
@@ -319,11 +321,11 @@ pub fn kind_of(relation: &Relation) -> &'static str {
 }
 
 impl Catalog {
-    /// The schema of a relation, a routine or a type.
+    /// The schema of a relation, a type or a [`super::defined::DefinedObject`].
     pub fn schema_of(&self, oid: u32) -> Option<&str> {
         self.relation_by_oid(oid)
             .map(Relation::schema)
-            .or_else(|| Some(&self.routine(oid)?.schema))
+            .or_else(|| Some(self.summary(oid)?.schema))
             .or_else(|| Some(&self.type_by_oid(oid)?.descriptor.definition.schema))
     }
 

@@ -5,16 +5,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::cast::CastDescriptor;
+use super::collation::CollationDescriptor;
 use super::compiled::CompiledCache;
+use super::dependency::DependencyGraph;
 use super::descriptor::{DatabaseDescriptor, IndexDescriptor, SequenceDescriptor, TableDescriptor};
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
     TypeDescriptor, ViewDescriptor,
 };
+use super::operator::OperatorDescriptor;
+use super::publication::Publication;
 use super::relation_key::RelationKey;
 use super::routine::RoutineDescriptor;
 use super::security::SecurityCatalog;
 use super::standard_domains::is_standard_domain;
+use super::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use super::update::CatalogRows;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::key::Key;
@@ -144,8 +150,14 @@ pub struct Catalog {
     /// The OID of each parent by INHERITS, with that of its child.
     pub(super) child_tables: SharedMap<(u32, u32), ()>,
     pub(super) routines: SharedMap<u32, Rc<RoutineDescriptor>>,
-    /// The OIDs of the routines that are operators or casts.
-    pub(super) operators: SharedMap<u32, u32>,
+    pub(super) operators: SharedMap<u32, Rc<OperatorDescriptor>>,
+    pub(super) casts: SharedMap<u32, Rc<CastDescriptor>>,
+    pub(super) collations: SharedMap<u32, Rc<CollationDescriptor>>,
+    pub(super) configurations: SharedMap<u32, Rc<ConfigurationDescriptor>>,
+    pub(super) dictionaries: SharedMap<u32, Rc<DictionaryDescriptor>>,
+    /// The publications of each database that has any, by its OID.
+    pub(super) publications: SharedMap<u32, Rc<[Publication]>>,
+    pub(super) graph: DependencyGraph,
     /// Defaults of settings. Later ones have priority.
     pub settings: SharedMap<Key, DefaultSetting>,
     /// The sources of copied tables, by the OID of the table.
@@ -182,6 +194,12 @@ impl Catalog {
         let stored =
             self.tables(database).filter_map(|table| Some(&table.materialized.as_ref()?.view));
         self.views(database).map(|view| &**view).chain(stored)
+    }
+
+    /// Returns one of [`Self::queries`] by its OID.
+    pub fn query_of(&self, oid: u32) -> Option<&ViewDescriptor> {
+        let stored = || Some(&self.table_by_oid(oid)?.materialized.as_ref()?.view);
+        self.view_by_oid(oid).map(|view| &**view).or_else(stored)
     }
 
     /// Returns the type of the rows of a table or view.

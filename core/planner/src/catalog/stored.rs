@@ -52,11 +52,12 @@ pub struct Resolutions {
     /// the id `u16::MAX` means that the other entries of the table are all columns that it had.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fields: BTreeMap<(u32, String), u16>,
-    /// By the position and the name of a call: the OID of the user-defined routine. In the body of a routine, a relation has an
-    /// entry with an empty name. So has a parameter, with the OID 0. A collation has an entry with the name `COLLATE`,
-    /// and the constraint of ON CONFLICT one with the name `ON CONSTRAINT`.
+    /// The OID of each routine, operator, cast, collation and constraint. The body of a routine also has its relations here.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub routines: BTreeMap<(u32, String), u32>,
+    pub objects: BTreeMap<Mention, u32>,
+    /// In the body of a routine: the positions of the names that are parameters.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub parameters: BTreeSet<u32>,
     /// By the parts of a name: the OID of the user-defined type, and whether the name is that of its arrays.
     #[serde(default, skip_serializing_if = "is_default")]
     pub types: BTreeMap<Vec<String>, (u32, bool)>,
@@ -65,8 +66,57 @@ pub struct Resolutions {
     pub literals: BTreeMap<(String, u32, i32), StoredLiteral>,
 }
 
-/// Begins the name under which [`Resolutions::routines`] has an operator that IN, BETWEEN or CASE implies.
-pub(crate) const IMPLIED: char = '\0';
+/// A place at which a text names or implies an object.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Mention {
+    /// The position of its token. A cast has 0, because all its uses have the same meaning.
+    pub position: u32,
+    /// What stands there. One token can imply several objects.
+    pub kind: MentionKind,
+}
+
+/// The kinds of [`Mention`].
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+pub enum MentionKind {
+    /// A table or view.
+    Relation,
+    /// The name after COLLATE.
+    Collation,
+    /// The name after ON CONFLICT ON CONSTRAINT.
+    Constraint,
+    /// A call, with the name of its routine.
+    Call(String),
+    /// A comparison of IN or BETWEEN, with its number. It only serves to show the text.
+    Comparison(usize),
+    /// An operator, with its name as it is written.
+    Operator(String),
+    /// An operator that IN, BETWEEN or CASE implies, with its symbol and the OIDs of the types of its operands.
+    ImpliedOperator(String, [u32; 2]),
+    /// A cast, with the OIDs of its source and target types.
+    Cast([u32; 2]),
+}
+
+impl MentionKind {
+    /// Returns the mention of this kind at a position.
+    pub fn at(self, position: u32) -> Mention {
+        Mention { position, kind: self }
+    }
+}
+
+impl Mention {
+    /// Returns the mention of the routine in a call.
+    pub fn call(name: &ObjectName) -> Self {
+        MentionKind::Call(name.name().text.clone()).at(name.position())
+    }
+}
+
+impl Resolutions {
+    /// Returns the OID of a mentioned object, or `None` if it has no entry.
+    pub fn object(&self, mention: &Mention) -> Option<u32> {
+        self.objects.get(mention).copied()
+    }
+}
 
 /// The value of a string whose conversion depends on the session, the time or the catalog.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -92,21 +142,6 @@ pub fn type_key(name: &ObjectName) -> Vec<String> {
     name.parts.iter().map(|part| part.text.clone()).collect()
 }
 
-/// Returns the key of a call in [`Resolutions::routines`].
-pub fn call_key(name: &ObjectName) -> (u32, String) {
-    (name.position(), name.name().text.clone())
-}
-
-/// Returns the key of a collation in [`Resolutions::routines`].
-pub(crate) fn collation_key(name: &ObjectName) -> (u32, String) {
-    (name.position(), "COLLATE".to_owned())
-}
-
-/// Returns the key of the constraint of ON CONFLICT in [`Resolutions::routines`].
-pub(crate) fn arbiter_key(position: u32) -> (u32, String) {
-    (position, "ON CONSTRAINT".to_owned())
-}
-
 impl StoredSql {
     /// Returns the length of its text and of its literals. Its encoding is not shorter.
     pub fn size_bytes(&self) -> usize {
@@ -116,7 +151,7 @@ impl StoredSql {
 
     /// Whether the text has a COLLATE clause. Its bound form does not show that.
     pub fn names_collation(&self) -> bool {
-        self.resolved.routines.keys().any(|(_, name)| name == "COLLATE")
+        self.resolved.objects.keys().any(|mention| mention.kind == MentionKind::Collation)
     }
 
     /// Returns the default with which a column takes the next value of a sequence.
@@ -129,10 +164,10 @@ impl StoredSql {
         stored
     }
 
-    /// Returns the OIDs of the user-defined routines, types and relations that the text names outside of FROM.
+    /// Returns the OIDs of the user-defined objects that the text names outside of FROM.
     pub fn uses(&self) -> impl Iterator<Item = u32> {
-        let Resolutions { routines, types, literals, .. } = &*self.resolved;
-        let objects = literals
+        let Resolutions { objects, types, literals, .. } = &*self.resolved;
+        let of_literals = literals
             .iter()
             .filter(|((_, ty, _), _)| {
                 matches!(*ty, oid::REGCLASS | oid::REGTYPE | oid::REGPROC | oid::REGPROCEDURE)
@@ -148,8 +183,8 @@ impl StoredSql {
                 decode_field(&mut Reader::new(&literal.value), &DataType::compound(*ty)).ok()?;
             value.get::<&Compound>().ok()?.text().parse::<u32>().ok()
         });
-        let named = routines.values().copied().chain(types.values().map(|(oid, _)| *oid));
-        named.chain(objects).chain(of_search).filter(|oid| FIRST_USER_OID <= *oid)
+        let named = objects.values().copied().chain(types.values().map(|(oid, _)| *oid));
+        named.chain(of_literals).chain(of_search).filter(|oid| FIRST_USER_OID <= *oid)
     }
 
     /// Returns the ids of the columns that the text names.

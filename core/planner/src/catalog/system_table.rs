@@ -61,10 +61,22 @@ pub enum SystemTable {
     Slots = 19,
     /// The positions of subscriptions, by OID.
     Subscriptions = 20,
+    /// Operators, by database, schema, name and operand types.
+    Operators = 21,
+    /// Casts, by database, source type and target type.
+    Casts = 22,
+    /// Collations, by database, schema and name.
+    Collations = 23,
+    /// Text search configurations, by database, schema and name.
+    TextConfigurations = 24,
+    /// Text search dictionaries, by database, schema and name.
+    TextDictionaries = 25,
+    /// Publications, by database and name.
+    Publications = 26,
 }
 
 /// The system tables of a snapshot. Most objects depend only on those of earlier tables.
-pub const TABLES: [SystemTable; 13] = [
+pub const TABLES: [SystemTable; 19] = [
     SystemTable::Databases,
     SystemTable::Principals,
     SystemTable::AccessControls,
@@ -76,6 +88,12 @@ pub const TABLES: [SystemTable; 13] = [
     SystemTable::Comments,
     SystemTable::Extensions,
     SystemTable::Routines,
+    SystemTable::Operators,
+    SystemTable::Casts,
+    SystemTable::Collations,
+    SystemTable::TextConfigurations,
+    SystemTable::TextDictionaries,
+    SystemTable::Publications,
     SystemTable::DefaultSettings,
     SystemTable::Lineage,
 ];

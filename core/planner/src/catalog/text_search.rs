@@ -1,12 +1,18 @@
-//! Finds text search configurations and dictionaries. A parameter `ty` is the OID of `regconfig` or of `regdictionary`.
+//! Text search configurations and dictionaries. A parameter `ty` is the OID of `regconfig` or of `regdictionary`.
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
+use super::defined::DefinedObject;
 use super::lookup::CatalogScope;
-use super::routine_form::RoutineForm;
 use super::snapshot::PG_CATALOG;
+use super::system_table::{Descriptor, SystemTable};
+use shardforge_base::codec::is_default;
 use shardforge_base::error::SqlError;
-use shardforge_parser::ast::{ObjectName, RoutineKind};
+use shardforge_base::format::{self, Format};
+use shardforge_base::key::Key;
+use shardforge_parser::ast::ObjectName;
 use shardforge_value::search::configuration::{CLASSES, built_in_objects, missing_object};
 use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
@@ -14,8 +20,64 @@ use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
 /// The OIDs of the dictionaries of a configuration, by the number of a class of tokens.
 pub type StoredMapping = BTreeMap<u8, Vec<u32>>;
 
-fn kind_of(ty: u32) -> RoutineKind {
-    if ty == REGCONFIG { RoutineKind::Configuration } else { RoutineKind::Dictionary }
+/// A text search configuration of a user.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigurationDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// The OID of its database.
+    pub database: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The OID of its owner.
+    pub owner: u32,
+    /// Its dictionaries.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mapping: StoredMapping,
+}
+
+impl Descriptor for ConfigurationDescriptor {
+    const TABLE: SystemTable = SystemTable::TextConfigurations;
+    const FORMAT: Format = format::TEXT_CONFIGURATION;
+    crate::named_codec!();
+
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.database, &[&self.schema, &self.name])
+    }
+}
+
+/// A text search dictionary of a user.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DictionaryDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// The OID of its database.
+    pub database: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The OID of its owner.
+    pub owner: u32,
+    /// The OID of its template.
+    pub template: u32,
+    /// The names and values of its options.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: Vec<(String, String)>,
+}
+
+impl Descriptor for DictionaryDescriptor {
+    const TABLE: SystemTable = SystemTable::TextDictionaries;
+    const FORMAT: Format = format::TEXT_DICTIONARY;
+    crate::named_codec!();
+
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.database, &[&self.schema, &self.name])
+    }
 }
 
 impl<'a> CatalogScope<'a> {
@@ -32,18 +94,22 @@ impl<'a> CatalogScope<'a> {
                 .is_some_and(|schema| name.schema().is_none_or(|given| given.text == schema))
     }
 
+    /// Returns the OID of the object with a name, or `None` if there is none.
+    pub fn find_search_object(self, ty: u32, name: &ObjectName) -> Option<u32> {
+        match built_in_objects(ty).find(|object| self.is_built_in(name, (object.0, &object.1))) {
+            Some((oid, _)) => Some(oid),
+            None if ty == REGCONFIG => Some(self.named::<ConfigurationDescriptor>(name)?.oid),
+            None => Some(self.named::<DictionaryDescriptor>(name)?.oid),
+        }
+    }
+
     /// Returns the OID of the object with a name.
     ///
     /// # Errors
     ///
     /// 42704 if there is none.
     pub fn search_object(self, ty: u32, name: &ObjectName) -> Result<u32, SqlError> {
-        let built_in = built_in_objects(ty)
-            .find(|object| self.is_built_in(name, object.0, &object.1))
-            .map(|object| object.0);
-        built_in
-            .or_else(|| Some(self.linguistic(kind_of(ty), name)?.oid))
-            .ok_or_else(|| missing_object(ty, &name.to_string()))
+        self.find_search_object(ty, name).ok_or_else(|| missing_object(ty, &name.to_string()))
     }
 
     /// Returns the name by which the session finds an object.
@@ -54,17 +120,16 @@ impl<'a> CatalogScope<'a> {
                     .map_or(name.clone(), |schema| self.qualified(schema, &name)),
             );
         }
-        self.form(oid).filter(|form| form.linguistic_kind() == Some(kind_of(ty)))?;
-        Some(self.shown_unless_hidden(self.catalog.routine(oid)?, |name| {
-            self.search_object(ty, name).ok()
-        }))
+        let summary = match ty {
+            REGCONFIG => self.in_database::<ConfigurationDescriptor>(oid)?.summary(),
+            _ => self.in_database::<DictionaryDescriptor>(oid)?.summary(),
+        };
+        Some(self.shown_unless_hidden(summary, |name| self.find_search_object(ty, name)))
     }
 
-    fn form(self, oid: u32) -> Option<&'a RoutineForm> {
-        self.catalog
-            .routine(oid)
-            .filter(|routine| routine.database == self.database)
-            .map(|routine| &routine.form)
+    fn in_database<D: DefinedObject>(self, oid: u32) -> Option<&'a D> {
+        let object: &D = self.catalog.defined::<D>(oid)?;
+        (object.summary().database == self.database).then_some(object)
     }
 
     /// Returns the mapping of a configuration.
@@ -73,8 +138,8 @@ impl<'a> CatalogScope<'a> {
     ///
     /// 42704 if there is none with this OID.
     pub fn mapping(self, oid: u32) -> Result<StoredMapping, SqlError> {
-        if let Some(RoutineForm::Configuration(mapping)) = self.form(oid) {
-            return Ok(mapping.clone());
+        if let Some(configuration) = self.in_database::<ConfigurationDescriptor>(oid) {
+            return Ok(configuration.mapping.clone());
         }
         let dictionary =
             TextDictionary::built_in().find(|dictionary| dictionary.configuration() == Some(oid));
@@ -90,8 +155,8 @@ impl<'a> CatalogScope<'a> {
     ///
     /// 42704 if there is none with this OID.
     pub fn dictionary(self, oid: u32) -> Result<TextDictionary, SqlError> {
-        if let Some(RoutineForm::Dictionary(template, options)) = self.form(oid) {
-            return TextDictionary::new(oid, *template, options);
+        if let Some(dictionary) = self.in_database::<DictionaryDescriptor>(oid) {
+            return TextDictionary::new(oid, dictionary.template, &dictionary.options);
         }
         TextDictionary::built_in()
             .find(|dictionary| dictionary.oid == oid)

@@ -9,15 +9,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cast::CastDescriptor;
+use super::collation::CollationDescriptor;
+use super::defined::DefinedObject;
+use super::dependency::{Dependency, HasReferences};
 use super::descriptor::{DatabaseDescriptor, FIRST_USER_OID, SequenceDescriptor, TableDescriptor};
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, RangeDefinition, SchemaDescriptor,
     TableLineage, TypeDescriptor, TypeShape, ViewDescriptor,
 };
+use super::operator::OperatorDescriptor;
+use super::publication::Publication;
 use super::routine::RoutineDescriptor;
 use super::security::AccessControl;
 use super::snapshot::{Catalog, Relation, UserType};
 use super::system_table::{Descriptor, SystemTable, TABLES};
+use super::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use super::usage::RowCharge;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::codec::CodecError;
@@ -54,6 +61,22 @@ pub struct CatalogRows {
 struct RowLinks {
     defines: Vec<u32>,
     uses: Vec<u32>,
+    /// The OID of the database of its object, and the dependencies that the object states.
+    stated: Option<(u32, Vec<Dependency>)>,
+}
+
+impl RowLinks {
+    fn state(&mut self, database: u32, object: &impl HasReferences) {
+        self.stated = Some((database, object.dependencies()));
+    }
+
+    /// Records the links of a routine or a similar object, and returns its charge. `parts` counts its parameters.
+    fn define(&mut self, object: &(impl DefinedObject + HasReferences), parts: usize) -> RowCharge {
+        let summary = object.summary();
+        self.defines.push(summary.database);
+        self.state(summary.database, object);
+        RowCharge::defining(summary.address.oid(), summary.owner, parts)
+    }
 }
 
 impl Catalog {
@@ -141,6 +164,7 @@ impl Catalog {
                     ty.owner,
                     fields + ty.definition.labels.len(),
                 );
+                links.state(ty.database, &ty);
                 self.set_type(ty, is_added, &mut links);
                 charge
             }
@@ -150,6 +174,7 @@ impl Catalog {
                 let parts =
                     table.columns.len() + table.indexes.len() + table.triggers.len() + constraints;
                 let charge = RowCharge::defining(table.oid, table.owner, parts);
+                links.state(table.database, &table);
                 self.set_table(&Rc::new(table), is_added, &mut links);
                 charge
             }
@@ -159,6 +184,7 @@ impl Catalog {
                     .iter_mut()
                     .for_each(|column| self.complete(&mut column.ty, &mut links));
                 links.defines.push(view.oid);
+                links.state(view.database, &view);
                 let has_parts =
                     !view.settings.defaults.is_empty() || !view.settings.triggers.is_empty();
                 self.view_tables
@@ -171,26 +197,21 @@ impl Catalog {
                 self.set_relation(Relation::View(Rc::new(view)), is_added);
                 charge
             }
-            SystemTable::Routines => {
-                let mut routine = RoutineDescriptor::decode(row)?;
-                routine
-                    .parameters
-                    .iter_mut()
-                    .for_each(|parameter| self.complete(&mut parameter.ty, &mut links));
-                self.complete(&mut routine.returns, &mut links);
-                links.defines.push(routine.database);
-                if !routine.form.is_callable() && routine.form.linguistic_kind().is_none() {
-                    self.operators.set(routine.oid, is_added.then_some(routine.oid));
-                }
-                let charge =
-                    RowCharge::defining(routine.oid, routine.owner, routine.parameters.len());
-                self.routines.set(routine.oid, is_added.then(|| Rc::new(routine)));
-                charge
+            table @ (SystemTable::Routines
+            | SystemTable::Operators
+            | SystemTable::Casts
+            | SystemTable::Collations
+            | SystemTable::TextConfigurations
+            | SystemTable::TextDictionaries) => {
+                self.set_defined(table, row, is_added, &mut links)?
             }
-            table => self.set_independent(table, &id.1, row, is_added)?, // they have no links
+            table => self.set_independent(table, &id.1, row, is_added, &mut links)?,
         };
 
-        // Update the usage, the stored rows and the users of each OID.
+        // Update the graph, the usage, the stored rows and the users of each OID.
+        if let Some((database, dependencies)) = links.stated {
+            self.graph.set(id, database, if is_added { dependencies } else { Vec::new() });
+        }
         self.usage.set(charge, row.len(), is_added);
         self.source.rows.set(id.clone(), is_added.then(|| row.clone()));
         for oid in links.uses {
@@ -199,12 +220,68 @@ impl Catalog {
         Ok(links.defines)
     }
 
+    fn set_defined(
+        &mut self,
+        table: SystemTable,
+        row: &[u8],
+        is_added: bool,
+        links: &mut RowLinks,
+    ) -> Result<RowCharge, CodecError> {
+        let charge;
+        match table {
+            SystemTable::Routines => {
+                let mut routine = RoutineDescriptor::decode(row)?;
+                for parameter in &mut routine.parameters {
+                    self.complete(&mut parameter.ty, links);
+                }
+                self.complete(&mut routine.returns, links);
+                charge = links.define(&routine, routine.parameters.len());
+                self.routines.set(routine.oid, is_added.then(|| Rc::new(routine)));
+            }
+            SystemTable::Operators => {
+                let mut operator = OperatorDescriptor::decode(row)?;
+                for declared in operator.operands.iter_mut().chain([&mut operator.result]) {
+                    self.complete(&mut declared.ty, links);
+                }
+                charge = links.define(&operator, operator.operands.len());
+                self.operators.set(operator.oid, is_added.then(|| Rc::new(operator)));
+            }
+            SystemTable::Casts => {
+                let mut cast = CastDescriptor::decode(row)?;
+                self.complete(&mut cast.source.ty, links);
+                self.complete(&mut cast.target.ty, links);
+                charge = links.define(&cast, 2);
+                self.casts.set(cast.oid, is_added.then(|| Rc::new(cast)));
+            }
+            SystemTable::Collations => {
+                let collation = CollationDescriptor::decode(row)?;
+                charge = links.define(&collation, 0);
+                self.collations.set(collation.oid, is_added.then(|| Rc::new(collation)));
+            }
+            SystemTable::TextConfigurations => {
+                let configuration = ConfigurationDescriptor::decode(row)?;
+                charge = links.define(&configuration, 0);
+                self.configurations
+                    .set(configuration.oid, is_added.then(|| Rc::new(configuration)));
+            }
+            SystemTable::TextDictionaries => {
+                let dictionary = DictionaryDescriptor::decode(row)?;
+                charge = links.define(&dictionary, 0);
+                self.dictionaries.set(dictionary.oid, is_added.then(|| Rc::new(dictionary)));
+            }
+            _ => unreachable!("{table:?} has other objects"), // see `set_row`
+        }
+        Ok(charge)
+    }
+
+    /// Adds or removes an object whose decoded form depends on no other row.
     fn set_independent(
         &mut self,
         table: SystemTable,
         key: &Key,
         row: &[u8],
         is_added: bool,
+        links: &mut RowLinks,
     ) -> Result<RowCharge, CodecError> {
         let charge;
         match table {
@@ -225,6 +302,7 @@ impl Catalog {
             SystemTable::AccessControls => {
                 let access_control = AccessControl::decode(row)?;
                 let (database, object, _) = access_control.of;
+                links.state(database, &access_control);
                 charge = RowCharge::to(if object < FIRST_USER_OID { database } else { object });
                 Rc::make_mut(&mut self.security)
                     .access_controls
@@ -243,6 +321,7 @@ impl Catalog {
             }
             SystemTable::Sequences => {
                 let sequence = SequenceDescriptor::decode(row)?;
+                links.state(sequence.database, &sequence);
                 charge = RowCharge::defining(sequence.oid, sequence.owner, 0);
                 self.set_relation(Relation::Sequence(Rc::new(sequence)), is_added);
             }
@@ -256,8 +335,15 @@ impl Catalog {
             }
             SystemTable::Extensions => {
                 let extension = ExtensionDescriptor::decode(row)?;
+                links.state(extension.database, &extension);
                 charge = RowCharge::to(extension.database);
                 self.extensions.set(key.clone(), is_added.then(|| Rc::new(extension)));
+            }
+            SystemTable::Publications => {
+                let publication = Publication::decode(row)?;
+                charge = RowCharge::defining(publication.oid, publication.owner, 0);
+                links.state(publication.database, &publication);
+                self.set_publication(publication, is_added);
             }
             SystemTable::DefaultSettings => {
                 let setting = DefaultSetting::decode(row)?;
@@ -273,6 +359,15 @@ impl Catalog {
             _ => unreachable!("{table:?} has links, or is no part of a snapshot"), // see `TABLES`
         }
         Ok(charge)
+    }
+
+    fn set_publication(&mut self, publication: Publication, is_added: bool) {
+        let database = publication.database;
+        let mut all = self.publications(database).to_vec();
+        all.retain(|other| other.oid != publication.oid);
+        all.extend(is_added.then_some(publication));
+        all.sort_by_key(|publication| publication.oid);
+        self.publications.set(database, (!all.is_empty()).then(|| all.into()));
     }
 
     /// Replaces a stored type, which only has the number of a user-defined type, by the whole type.

@@ -110,8 +110,8 @@ pub struct ExecContext {
     pub began: Wall,
     /// Changed rows that foreign keys must check at the end of the statement.
     pub references: RefCell<PendingReferences>,
-    /// The OIDs of the roles and other objects to which a schema change refers.
-    pub named_objects: RefCell<Vec<u32>>,
+    /// The OIDs of the roles to which a schema change refers.
+    pub named_roles: RefCell<Vec<u32>>,
     /// What a schema change has moved to new storage: the OID of a table, and that of one index or `None` for all.
     pub moved_keys: RefCell<Vec<(u32, Option<u32>)>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
@@ -167,7 +167,7 @@ impl ExecContext {
             began,
             usable_path: OnceCell::new(),
             references: RefCell::default(),
-            named_objects: RefCell::default(),
+            named_roles: RefCell::default(),
             moved_keys: RefCell::default(),
             notices: RefCell::default(),
             replaced: None,

@@ -23,9 +23,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, LockWait, TxnOptions};
 use shardforge_planner::catalog::counters::{RowCounts, RowEvent};
-use shardforge_planner::catalog::descriptor::{
-    DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
-};
+use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Descriptor;
 
@@ -71,7 +69,7 @@ pub struct OpenTransaction {
     /// Tables whose storage this transaction has created, and whether their rows are written as a bulk load.
     new_tables: RefCell<BTreeMap<TableId, bool>>,
     /// The committed descriptor of the database with which it has created its first table.
-    first_database: OnceCell<Rc<DatabaseDescriptor>>,
+    first_publications: OnceCell<Box<publications::FirstPublications>>,
     /// Tables whose shards refuse the locked descriptor, by oid. The number is the lowest accepted version.
     fenced: RefCell<BTreeMap<u32, (Locked<TableDescriptor>, u32)>>,
     bulk_keys: RefCell<BulkKeys>,
@@ -147,7 +145,7 @@ impl OpenTransaction {
             changed_catalog: Cell::new(false),
             new_tables: RefCell::default(),
             changed_rows: RefCell::default(),
-            first_database: OnceCell::new(),
+            first_publications: OnceCell::new(),
             fenced: RefCell::default(),
             bulk_keys: RefCell::default(),
             undo_numbers: RefCell::default(),

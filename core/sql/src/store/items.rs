@@ -4,6 +4,7 @@
 //!
 //! * Only names and keywords become text. Expressions, code, comments, labels, values and verifiers are only compared.
 
+use shardforge_value::types::DataType;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -16,6 +17,10 @@ use shardforge_base::format;
 use shardforge_base::id::TableId;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::key::Key;
+use shardforge_planner::catalog::address::class;
+use shardforge_planner::catalog::cast::CastDescriptor;
+use shardforge_planner::catalog::collation::CollationDescriptor;
+use shardforge_planner::catalog::defined::{DefinedObject, ObjectSummary};
 use shardforge_planner::catalog::descriptor::{
     DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
 };
@@ -24,13 +29,13 @@ use shardforge_planner::catalog::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
     ViewDescriptor,
 };
+use shardforge_planner::catalog::operator::OperatorDescriptor;
+use shardforge_planner::catalog::publication::Publication;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::security::{AccessControl, AccessControlKey, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Descriptor;
-
-/// `pg_constraint` and `pg_trigger`, as classes of comments.
-const PARTS_OF_TABLES: [u32; 2] = [2606, 2620];
+use shardforge_planner::catalog::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 
 /// A decoded row of the catalog.
 pub(super) enum Definition {
@@ -40,6 +45,12 @@ pub(super) enum Definition {
     Extension(ExtensionDescriptor),
     Type(Box<TypeDescriptor>),
     Routine(Box<RoutineDescriptor>),
+    Operator(Box<OperatorDescriptor>),
+    Cast(CastDescriptor),
+    Collation(CollationDescriptor),
+    Configuration(ConfigurationDescriptor),
+    Dictionary(DictionaryDescriptor),
+    Publication(Publication),
     Table(Box<TableDescriptor>),
     View(Box<ViewDescriptor>),
     Sequence(SequenceDescriptor),
@@ -120,6 +131,12 @@ impl Definition {
             .or_else(|| of(table, row, |routine| Self::Routine(Box::new(routine))))
             .or_else(|| of(table, row, |descriptor| Self::Table(Box::new(descriptor))))
             .or_else(|| of(table, row, |view| Self::View(Box::new(view))))
+            .or_else(|| of(table, row, |operator| Self::Operator(Box::new(operator))))
+            .or_else(|| of(table, row, Self::Cast))
+            .or_else(|| of(table, row, Self::Collation))
+            .or_else(|| of(table, row, Self::Configuration))
+            .or_else(|| of(table, row, Self::Dictionary))
+            .or_else(|| of(table, row, Self::Publication))
             .or_else(|| of(table, row, Self::Sequence))
             .or_else(|| of(table, row, Self::Comment))
             .or_else(|| of(table, row, Self::Setting))
@@ -139,6 +156,12 @@ impl Definition {
             Self::Schema(schema) => [schema.database, schema.oid],
             Self::Type(descriptor) => [descriptor.database, descriptor.definition.oid],
             Self::Routine(routine) => [routine.database, routine.oid],
+            Self::Operator(operator) => [operator.database, operator.oid],
+            Self::Cast(cast) => [cast.database, cast.oid],
+            Self::Collation(collation) => [collation.database, collation.oid],
+            Self::Configuration(configuration) => [configuration.database, configuration.oid],
+            Self::Dictionary(dictionary) => [dictionary.database, dictionary.oid],
+            Self::Publication(publication) => [publication.database, publication.oid],
             Self::Extension(_) | Self::Table(_) | Self::View(_) | Self::Sequence(_) => return None,
             Self::Comment(_) | Self::Setting(_) | Self::AccessControl(_) => return None,
         };
@@ -176,6 +199,24 @@ impl Definition {
                 )
             }
             Self::Routine(routine) => Some(routine_item(routine, names)),
+            Self::Operator(operator) => {
+                let mut item = names.summarized(operator.summary());
+                item.object += &names.types(operator.operands.iter().map(|operand| &operand.ty));
+                Some(item.value("definition", &(operator.function, &operator.hints)))
+            }
+            Self::Cast(cast) => {
+                let mut item = names.summarized(cast.summary());
+                item.object += &names.types([&cast.source.ty, &cast.target.ty]);
+                Some(item)
+            }
+            Self::Collation(collation) => Some(names.summarized(collation.summary())),
+            Self::Configuration(configuration) => Some(
+                names.summarized(configuration.summary()).value("mapping", &configuration.mapping),
+            ),
+            Self::Dictionary(dictionary) => {
+                Some(names.summarized(dictionary.summary()).value("options", &dictionary.options))
+            }
+            Self::Publication(publication) => Some(publication_item(publication, names)),
             Self::View(view) => {
                 let name = [&*view.schema, &view.name];
                 let item = names.item("view", view.database, &name, Some(view.owner));
@@ -227,16 +268,6 @@ fn database_items(database: &DatabaseDescriptor, names: &ItemNames<'_>) -> Items
         .item("database", database.oid, &[&database.name], Some(database.owner))
         .value("connection limit", &database.connection_limit)
         .value("closed", &database.is_closed);
-    let publications = database.publications.iter().map(|publication| {
-        let item = names
-            .item("publication", database.oid, &[&publication.name], Some(publication.owner))
-            .flag(publication.has_all_tables, "ALL TABLES", "LISTED TABLES");
-        (
-            ("publication", publication.oid, 0),
-            item.value("schemas", &publication.schemas)
-                .value("options", &(publication.actions, publication.is_via_root)),
-        )
-    });
     let subscriptions = database.subscriptions.iter().map(|subscription| {
         let item = names.item(
             "subscription",
@@ -250,7 +281,15 @@ fn database_items(database: &DatabaseDescriptor, names: &ItemNames<'_>) -> Items
                 .value("definition", &subscription.revision),
         )
     });
-    publications.chain(subscriptions).chain([(("", 0, 0), whole)]).collect()
+    subscriptions.chain([(("", 0, 0), whole)]).collect()
+}
+
+fn publication_item(publication: &Publication, names: &ItemNames<'_>) -> Item {
+    names
+        .item("publication", publication.database, &[&publication.name], Some(publication.owner))
+        .flag(publication.has_all_tables, "ALL TABLES", "LISTED TABLES")
+        .value("schemas", &publication.schemas)
+        .value("options", &(publication.actions, publication.is_via_root))
 }
 
 fn role_items(role: &Principal, names: &ItemNames<'_>) -> Items {
@@ -280,9 +319,8 @@ fn role_items(role: &Principal, names: &ItemNames<'_>) -> Items {
 }
 
 fn routine_item(routine: &RoutineDescriptor, names: &ItemNames<'_>) -> Item {
-    let name = [&*routine.schema, &routine.name];
-    let mut item = names.item(routine.kind(), routine.database, &name, Some(routine.owner));
-    item.object += &names.signature(routine);
+    let mut item = names.summarized(routine.summary());
+    item.object += &names.types(routine.signature());
     let mut rest = routine.options.clone();
     let code = std::mem::take(&mut rest.body);
     item.flag(std::mem::take(&mut rest.security_definer), "SECURITY DEFINER", "SECURITY INVOKER")
@@ -426,8 +464,12 @@ impl ItemNames<'_> {
         Item::named(object, name, owner)
     }
 
-    fn signature(&self, routine: &RoutineDescriptor) -> String {
-        let types = routine.signature().map(|ty| {
+    fn summarized(&self, object: ObjectSummary<'_>) -> Item {
+        self.item(object.word, object.database, &[object.schema, object.name], Some(object.owner))
+    }
+
+    fn types<'t>(&self, types: impl IntoIterator<Item = &'t DataType>) -> String {
+        let types = types.into_iter().map(|ty| {
             let found = self.find(|catalog| catalog.data_type(ty.oid(), -1));
             found.map_or_else(|| ty.oid().to_string(), |ty| ty.name())
         });
@@ -442,7 +484,7 @@ impl ItemNames<'_> {
             let name: Vec<_> =
                 self.after.schema_of(oid).into_iter().chain([&*secured.name]).collect();
             let mut object = self.item(secured.word, database, &name, None).object;
-            object.extend(self.after.routine(oid).map(|routine| self.signature(routine)));
+            object.extend(self.after.routine(oid).map(|routine| self.types(routine.signature())));
             return Some((secured, object));
         };
         let word = match kind {
@@ -480,7 +522,7 @@ impl ItemNames<'_> {
     fn commented(&self, comment: &CommentDescriptor) -> Option<String> {
         let catalog = self.after;
         let oid = comment.object;
-        if PARTS_OF_TABLES.contains(&comment.class) {
+        if matches!(comment.class, class::CONSTRAINT | class::TRIGGER) {
             let has_it = |table: &&std::rc::Rc<TableDescriptor>| {
                 let oids = table.indexes.iter().map(|index| index.oid);
                 oids.chain(table.checks.iter().map(|check| check.oid))

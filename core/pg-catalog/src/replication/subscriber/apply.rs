@@ -315,7 +315,6 @@ impl<'a> Applier<'a> {
                 entry
                     .insert(TableMapping::new(
                         &self.catalog,
-                        &database.name,
                         target_table(&self.catalog, database.oid, &source.names)?,
                         Rc::clone(source),
                     ))

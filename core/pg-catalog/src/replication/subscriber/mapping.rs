@@ -194,7 +194,6 @@ pub(super) struct TableMapping {
 impl TableMapping {
     pub(super) fn new(
         catalog: &Catalog,
-        database: &str,
         table: Rc<TableDescriptor>,
         source: Rc<SourceTable>,
     ) -> Self {
@@ -226,7 +225,7 @@ impl TableMapping {
             || tree.iter().any(|partition| {
                 partition.triggers.iter().any(|trigger| "RA".contains(trigger.mode()))
                     || catalog
-                        .publications(database)
+                        .publications(partition.database)
                         .iter()
                         .any(|publication| catalog.publishing(publication, partition).is_some())
             });

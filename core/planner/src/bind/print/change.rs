@@ -6,7 +6,7 @@ use super::term::{TermShape, of_type};
 use crate::bind::assign_part::{part_type, steps};
 use crate::bind::binder::{Level, Typed};
 use crate::bind::scope::{Lookup, Scope, ScopeColumn};
-use crate::catalog::stored::arbiter_key;
+use crate::catalog::stored::MentionKind;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{
@@ -283,12 +283,10 @@ impl QueryPrinter<'_, '_> {
                 format!("({keys}){predicate}")
             }
             ConflictTarget::Constraint(name) => {
-                let oid = self
-                    .binder
-                    .resolver
-                    .resolved()
-                    .and_then(|resolved| resolved.routines.get(&arbiter_key(name.position)));
-                let index = oid.and_then(|oid| self.spelling.scope.catalog.relation_by_oid(*oid));
+                let oid = self.binder.resolver.resolved().and_then(|resolved| {
+                    resolved.object(&MentionKind::Constraint.at(name.position))
+                });
+                let index = oid.and_then(|oid| self.spelling.scope.catalog.relation_by_oid(oid));
                 format!(
                     " ON CONSTRAINT {}",
                     quote_ident(index.map_or(&name.text, |index| index.name()))

@@ -11,6 +11,7 @@ use crate::bind::from::{common_names, find_shared, join_type, name_join};
 use crate::bind::scope::{Scope, ScopeColumn};
 use crate::bind::table::relation_scope;
 use crate::catalog::lookup::shown_schema;
+use crate::catalog::stored::MentionKind;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
@@ -287,14 +288,8 @@ impl QueryPrinter<'_, '_> {
 
     /// Returns the present name and columns of a table or view. Returns `None` for a WITH query.
     fn relation(&self, name: &ObjectName) -> Result<Option<(String, Scope)>, SqlError> {
-        let in_body = || {
-            self.binder
-                .resolver
-                .resolved()?
-                .routines
-                .get(&(name.position(), String::new()))
-                .copied()
-        };
+        let in_body =
+            || self.binder.resolver.resolved()?.object(&MentionKind::Relation.at(name.position()));
         let Some(oid) =
             self.binder.view_table(name).map(|view_table| view_table.1.oid).or_else(in_body)
         else {

@@ -52,8 +52,9 @@ impl QueryPrinter<'_, '_> {
                 false => format!("OPERATOR({}.{})", quote_ident(&operator.schema), operator.name),
             };
             let declared = operator
-                .inputs()
-                .map(|parameter| (parameter.ty.clone(), parameter.domain))
+                .operands
+                .iter()
+                .map(|operand| (operand.ty.clone(), operand.domain))
                 .collect();
             return Ok(UsedOperator {
                 name,

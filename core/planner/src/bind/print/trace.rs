@@ -11,7 +11,7 @@ use crate::catalog::descriptor::FIRST_USER_OID;
 use crate::catalog::objects::{TypeShape, ViewDescriptor};
 use crate::catalog::snapshot::Catalog;
 use crate::catalog::standard_domains::is_standard_domain;
-use crate::catalog::stored::call_key;
+use crate::catalog::stored::Mention;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{self, FunctionCall};
@@ -22,7 +22,7 @@ use shardforge_value::expr::Expr;
 pub(in crate::bind) struct BindTrace {
     /// The type of each node, by its address. The printer only looks up nodes that outlive the binder.
     types: BTreeMap<*const ast::Expr, Typed>,
-    calls: BTreeMap<(u32, String), Candidate>,
+    calls: BTreeMap<Mention, Candidate>,
 }
 
 impl<'a> Binder<'a> {
@@ -75,7 +75,7 @@ impl<'a> Binder<'a> {
     pub(in crate::bind) fn trace_call(&mut self, call: &FunctionCall, chosen: &Candidate) {
         self.trace_function(call.name.position(), chosen.function.oid);
         if let Some(trace) = self.trace.as_mut().filter(|_| self.views.depth == 0) {
-            trace.calls.insert(call_key(&call.name), chosen.clone());
+            trace.calls.insert(Mention::call(&call.name), chosen.clone());
         }
     }
 
@@ -89,7 +89,7 @@ impl<'a> Binder<'a> {
 
     /// Returns the overload of a bound call. A cast and a call such as COALESCE have none.
     pub(super) fn overload_of(&self, call: &FunctionCall) -> Option<Candidate> {
-        self.trace.as_ref()?.calls.get(&call_key(&call.name)).cloned()
+        self.trace.as_ref()?.calls.get(&Mention::call(&call.name)).cloned()
     }
 }
 

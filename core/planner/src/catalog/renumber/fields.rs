@@ -9,7 +9,9 @@ use std::mem::take;
 use std::sync::Arc;
 
 use super::{LARGE_OBJECTS, Renumbering, contains_oids};
-use crate::catalog::collation::{CollationDefinition, IndexCollation};
+use crate::catalog::cast::{CastDescriptor, CastMethod};
+use crate::catalog::collation::{CollationDefinition, CollationDescriptor, IndexCollation};
+use crate::catalog::defined::DeclaredType;
 use crate::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, DroppedColumn, FIRST_USER_OID, IndexColumn, IndexDescriptor,
     SequenceDescriptor, TableDescriptor, TableJob,
@@ -22,11 +24,13 @@ use crate::catalog::objects::{
     SchemaDescriptor, TableLineage, TypeDescriptor, TypeRules, TypeShape, ViewDescriptor,
     ViewField, ViewTable, ViewUse,
 };
+use crate::catalog::operator::{OperatorDescriptor, OperatorHints};
 use crate::catalog::partition::{ParentTable, Partitioning, TablePartition};
 use crate::catalog::routine::{RoutineDescriptor, RoutineParameter, TriggerDescriptor};
-use crate::catalog::routine_form::{AggregateClauses, AggregateSteps, OperatorHints, RoutineForm};
+use crate::catalog::routine_form::{AggregateClauses, AggregateSteps, RoutineForm};
 use crate::catalog::security::{AccessControl, AccessControlKey, PolicyCondition, RowPolicy};
-use crate::catalog::stored::{IMPLIED, Resolutions, StoredLiteral, StoredSql};
+use crate::catalog::stored::{Mention, MentionKind, Resolutions, StoredLiteral, StoredSql};
+use crate::catalog::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use crate::catalog::tuning::{ColumnTuning, IndexTuning, StatisticsObject, TableTuning};
 use crate::catalog::view_settings::ViewSettings;
 use shardforge_base::auth::privilege::AclItem;
@@ -103,8 +107,9 @@ fields! {
     ViewSettings: follow(defaults, collations, triggers), keep(options);
     MaterializedView: follow(view), keep(is_populated);
     StoredSql: follow(resolved), keep(text);
-    Resolutions: follow(fields, types) calls(routines) literals(literals),
-        keep(tables, columns);
+    Resolutions: follow(fields, types, objects) literals(literals),
+        keep(tables, columns, parameters);
+    Mention: follow(kind), keep(position);
 
     TypeDescriptor: database(database) role(owner) follow(definition, shape, field_rules), keep(gaps);
     EnumType: define(oid, array_oid) follow(labels), keep(schema, name);
@@ -124,6 +129,14 @@ fields! {
     AggregateSteps: follow(transition, state, state_uses, finish, shortcut, clauses),
         keep(initial, has_extra, hints);
     AggregateClauses: follow(state_domain, sort_operator), keep(direct, is_hypothetical);
+    DeclaredType: follow(ty, domain), keep();
+    OperatorDescriptor: define(oid) database(database) role(owner)
+        follow(operands, result, function, hints), keep(schema, name);
+    CastDescriptor: define(oid) database(database) role(owner) follow(source, target, method), keep(context);
+    CollationDescriptor: define(oid) database(database) role(owner) follow(definition), keep(schema, name);
+    ConfigurationDescriptor: define(oid) database(database) role(owner) follow(mapping), keep(schema, name);
+    DictionaryDescriptor: define(oid) database(database) role(owner) follow(template),
+        keep(schema, name, options);
     OperatorHints: , keep(related, estimators, joins);
     CollationDefinition: , keep(is_icu, locales, tag, is_deterministic);
 
@@ -182,23 +195,6 @@ impl Renumbering<'_> {
         for column in all {
             column.missing.iter_mut().for_each(|bytes| self.encoded(bytes, &column.ty));
             self.follow(column);
-        }
-    }
-
-    /// The name of a cast, which has no position, and that of an implied operator contain the OIDs of two types.
-    fn calls(&mut self, all: &mut BTreeMap<(u32, String), u32>) {
-        for ((position, mut name), mut oid) in take(all) {
-            let (mark, rest) = name.split_at(usize::from(name.starts_with(IMPLIED)));
-            if (position == 0 || !mark.is_empty())
-                && let [left, word, right] = Vec::from_iter(rest.split(' '))[..]
-                && let (Ok(left), Ok(right)) = (left.parse::<u32>(), right.parse::<u32>())
-            {
-                let [left, right] = [left, right]
-                    .map(|operand_type| self.number(operand_type).unwrap_or(operand_type));
-                name = format!("{mark}{left} {word} {right}");
-            }
-            self.follow(&mut oid);
-            all.insert((position, name), oid);
         }
     }
 
@@ -297,14 +293,31 @@ impl HasOids for RoutineForm {
                 map.follow(plain);
                 map.follow(moving);
             }
-            Self::Operator(function, hints) => {
-                map.follow(function);
-                map.follow(hints);
+        }
+    }
+}
+
+impl HasOids for CastMethod {
+    fn renumber(&mut self, map: &mut Renumbering<'_>) {
+        match self {
+            Self::Function(oid) => map.follow(oid),
+            Self::Binary | Self::Text => {}
+        }
+    }
+}
+
+impl HasOids for MentionKind {
+    fn renumber(&mut self, map: &mut Renumbering<'_>) {
+        match self {
+            Self::ImpliedOperator(_, types) | Self::Cast(types) => {
+                types.iter_mut().for_each(|oid| *oid = map.number(*oid).unwrap_or(*oid))
             }
-            Self::Cast(function, _) => map.follow(function),
-            Self::Collation(collation) => map.follow(collation),
-            Self::Configuration(dictionaries) => map.follow(dictionaries),
-            Self::Dictionary(template, _) => map.follow(template),
+            Self::Relation
+            | Self::Collation
+            | Self::Constraint
+            | Self::Call(_)
+            | Self::Comparison(_)
+            | Self::Operator(_) => {}
         }
     }
 }

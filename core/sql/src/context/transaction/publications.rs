@@ -19,7 +19,15 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
+use shardforge_planner::catalog::publication::Publication;
 use shardforge_planner::catalog::system_table::Descriptor;
+
+/// The state of a database when a transaction has created its first table.
+pub(super) struct FirstPublications {
+    database: Rc<DatabaseDescriptor>,
+    /// The publications whose changes were recorded.
+    recorded: Vec<Publication>,
+}
 
 impl OpenTransaction {
     /// Records the publications with which the rows of a new table are written.
@@ -29,11 +37,14 @@ impl OpenTransaction {
         wait: LockWait,
     ) -> Result<(), SqlError> {
         self.txn.lock_object(database.oid, LockMode::KeyShared, wait).await?;
-        // No other transaction can change a descriptor that this one has written.
+        // No other transaction can change the publications after this one has written the row of their database.
         if self.txn.own_writes(&Span::point(database.key())).is_empty() {
             let catalog = self.catalog().await?;
-            self.first_database.get_or_init(|| {
-                Rc::clone(catalog.present().database(&database.name).unwrap_or(database))
+            self.first_publications.get_or_init(|| {
+                let database = catalog.present().database(&database.name).unwrap_or(database);
+                let all = catalog.present().publications(database.oid);
+                let recorded = if database.records_changes { all.to_vec() } else { Vec::new() };
+                Box::new(FirstPublications { database: Rc::clone(database), recorded })
             });
         }
         Ok(())
@@ -41,7 +52,7 @@ impl OpenTransaction {
 
     /// Whether the commit needs [`Self::confirm_publications`].
     pub fn depends_on_publications(&self) -> bool {
-        self.first_database.get().is_some()
+        self.first_publications.get().is_some()
     }
 
     /// Keeps the publications until the commit. Fails with 40001 if a slot needs rows of a new table that may not have been recorded.
@@ -50,16 +61,16 @@ impl OpenTransaction {
         services: &Services,
         wait: LockWait,
     ) -> Result<(), SqlError> {
-        let Some(first) = self.first_database.get() else { return Ok(()) };
-        self.txn.lock_object(first.oid, LockMode::Shared, wait).await?;
+        let Some(first) = self.first_publications.get() else { return Ok(()) };
+        self.txn.lock_object(first.database.oid, LockMode::Shared, wait).await?;
         let newest = services.catalog.refresh(&services.source).await?;
         let Some(database) =
-            newest.database(&first.name).filter(|database| database.records_changes)
+            newest.database(&first.database.name).filter(|database| database.records_changes)
         else {
             return Ok(());
         };
-        for publication in &database.publications {
-            if first.records_changes && first.publications.contains(publication) {
+        for publication in newest.publications(database.oid) {
+            if first.recorded.contains(publication) {
                 continue;
             }
             let catalog = self.catalog().await?;

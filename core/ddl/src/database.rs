@@ -3,8 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::common::{comment_rows, defined, drop, lock, names};
 use crate::large_object::{Sweep, sweep, uses_of};
-use crate::{drop, locale, lock, names, template};
+use crate::security::owned;
+use crate::types::locale;
+use crate::{subscription, template};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
@@ -133,7 +136,7 @@ pub(crate) async fn alter(
         match option.value {
             Some(_) => set_option(&mut new, option, "ALTER")?,
             // REFRESH COLLATION VERSION. Each index has its own version.
-            None => super::alter_table::notice(context, "version has not changed".to_owned()),
+            None => names::notice(context, "version has not changed".to_owned()),
         }
     }
     let is_current = new.oid == context.facts.database.oid;
@@ -216,13 +219,13 @@ pub(crate) async fn drop(
     };
 
     // A subscription or a prepared transaction prevents the drop.
-    super::subscription::check_none(&locked.value)?;
+    subscription::check_none(&locked.value)?;
     check_no_prepared(context, &locked.value.name).await?;
 
     // Remove the large objects and the comments.
     Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;
-    Box::pin(super::comment::remove_in(context, &catalog, locked.value.oid)).await?;
+    Box::pin(comment_rows::remove_in(context, &catalog, locked.value.oid)).await?;
     // Indexes are removed with their table.
     let tables = catalog.tables(locked.value.oid).map(|table| table.oid);
     for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {
@@ -243,7 +246,7 @@ pub(crate) async fn drop(
     for known in catalog.types(locked.value.oid) {
         rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
     }
-    Box::pin(super::defined::remove_all(&catalog, locked.value.oid, context)).await?;
+    Box::pin(defined::remove_all(&catalog, locked.value.oid, context)).await?;
     for publication in catalog.publications(locked.value.oid) {
         rows::remove(txn, SystemTable::Publications, publication.key(), wait).await?;
     }
@@ -312,7 +315,7 @@ pub(crate) async fn drop_role(
         }) {
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped"));
         }
-        principal.map(|role| super::owned::check_unused(catalog, role)).transpose()?;
+        principal.map(|role| owned::check_unused(catalog, role)).transpose()?;
         Ok(principal.map(Rc::clone))
     };
     let Some(locked) = lock::bind(context, find).await? else {
@@ -328,10 +331,10 @@ pub(crate) async fn drop_role(
     context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
     lock::see_dependents(context).await?;
     find(&*context.open.catalog().await?)?;
-    super::owned::refuse_drop(&locked.value, &uses_of(locked.value.oid, context).await?)?;
+    owned::refuse_drop(&locked.value, &uses_of(locked.value.oid, context).await?)?;
 
     // Remove the role with its comments and default settings.
-    super::comment::remove_on_each(context, [locked.value.oid]).await?;
+    comment_rows::remove_on_each(context, [locked.value.oid]).await?;
     rows::delete(&context.open.txn, &locked).await?;
     remove_defaults(context, &*context.open.catalog().await?, |setting| {
         setting.role == locked.value.oid

@@ -2,23 +2,25 @@
 
 use std::rc::Rc;
 
-use crate::analyze::analyze;
-use crate::large_object;
-use crate::{
-    alter, alter_composite, alter_domain, alter_table, authorize, comment, create_table, database,
-    domain, drop, enumeration, extension, grant, lock_table, materialized, owned, policy, rename,
-    routine, schema, sequence, table_as, trigger, truncate, view,
+use crate::common::{absent, comment, defined, drop_statement, names, object_locks};
+use crate::index::{create_index, reindex};
+use crate::routine::{create_routine, define, function, trigger};
+use crate::security::{authorize, grant, owned, policy, role};
+use crate::table::analyze::{self, analyze};
+use crate::table::{
+    alter_table, alter_view, create_sequence, create_table, foreign_key, lock_table, materialized,
+    partition, rename, sequence, statistics, storage_options, table_as, truncate, view,
 };
-use crate::{define, object_locks};
-use crate::{names, partition, publication, subscription};
+use crate::types::{alter_composite, alter_domain, domain, enumeration, linguistic, range};
+use crate::{database, extension, large_object, publication, schema, subscription, system};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_execute::planned::PlanFacts;
+use shardforge_execute::cursor;
+use shardforge_execute::planned::{self, PlanFacts};
 use shardforge_execute::run::Pending;
-use shardforge_execute::{cursor, planned};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::GrantTarget;
 use shardforge_parser::ast::{
-    Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem, Statement, Vacuum,
+    Expr, GrantTarget, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem,
+    Statement, Vacuum,
 };
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::execution::ExecContext;
@@ -103,7 +105,7 @@ async fn authorized(
     if statement.properties().tag.starts_with("CREATE") {
         context.named_roles.borrow_mut().push(context.facts.user.oid); // the owner
     }
-    Box::pin(super::foreign_key::fence_referring(context)).await?;
+    Box::pin(foreign_key::fence_referring(context)).await?;
     object_locks::named_objects(context, &before).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()
@@ -165,18 +167,18 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
     }
 
     // A statement for tables may name a view instead.
-    if Box::pin(super::alter_view::run(statement, context)).await? {
+    if Box::pin(alter_view::run(statement, context)).await? {
         return Ok(tag.to_owned());
     }
     match statement {
         Statement::CreateTable(create) => create_table::create_table(create, context).await?,
-        Statement::CreateIndex(create) => alter::create_index(create, context).await?,
+        Statement::CreateIndex(create) => create_index::create_index(create, context).await?,
         Statement::AlterTable(alter) => alter_table::alter_table(alter, context).await?,
         Statement::Rename(what) => rename::rename(what, context).await?,
         Statement::AlterSequence(alter) => sequence::alter(alter, context).await?,
         Statement::CreateDatabase(create) => database::create(create, context).await?,
-        Statement::CreateSequence(create) => sequence::create(create, context).await?,
-        Statement::CreateRole(role) => super::role::define(role, context).await?,
+        Statement::CreateSequence(create) => create_sequence::create(create, context).await?,
+        Statement::CreateRole(role) => role::define(role, context).await?,
         Statement::CreateSchema(create) => schema::create(create, context).await?,
         Statement::Object(object_statement) => {
             return Box::pin(object(object_statement, context)).await;
@@ -193,7 +195,7 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
             }
             _ => return Err(SqlError::unsupported(tag)), // no other kind is parsed
         },
-        Statement::Drop(dropped) => drop::drop(dropped, context).await?,
+        Statement::Drop(dropped) => drop_statement::drop(dropped, context).await?,
         Statement::Truncate { tables, restart_identity, cascade } => {
             truncate::truncate(tables, *restart_identity, *cascade, context).await?;
         }
@@ -228,7 +230,7 @@ async fn vacuum(
     context: &ExecContext,
     tag: &'static str,
 ) -> Result<String, SqlError> {
-    let tables = super::analyze::permitted(vacuum, &tag.to_lowercase(), context).await?;
+    let tables = analyze::permitted(vacuum, &tag.to_lowercase(), context).await?;
     if tag == "VACUUM" {
         // It removes the earlier states of all tables.
         if context.authority(&*context.open.catalog().await?).is_superuser() {
@@ -246,19 +248,17 @@ async fn object(
     context: &Rc<ExecContext>,
 ) -> Result<String, SqlError> {
     match statement {
-        ObjectStatement::CreateRoutine(create) => routine::create(create, context).await?,
-        ObjectStatement::AlterRoutine(name, how) => {
-            super::defined::alter(name, how, context).await?
-        }
-        ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
+        ObjectStatement::CreateRoutine(create) => create_routine::create(create, context).await?,
+        ObjectStatement::AlterRoutine(name, how) => defined::alter(name, how, context).await?,
+        ObjectStatement::ChangeRoutine(name, all) => function::change(name, all, context).await?,
         ObjectStatement::Linguistic(linguistic_statement) => {
-            Box::pin(super::linguistic::run(linguistic_statement, context)).await?
+            Box::pin(linguistic::run(linguistic_statement, context)).await?
         }
         ObjectStatement::ChangeOperator(name, all) => define::change(name, all, context).await?,
         ObjectStatement::Extension(name, how) => extension::alter(name, how, context).await?,
         ObjectStatement::DefineRoutine(definition) => define::create(definition, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
-            super::defined::drop(names, options, context).await?
+            drop_statement::drop_defined(names, options, context).await?
         }
         ObjectStatement::CreateTrigger(create) => trigger::create(create, context).await?,
         ObjectStatement::RenameTrigger(name, on, to) => {
@@ -288,15 +288,12 @@ async fn object(
             materialized::refresh(name, *with_data, *concurrently, context).await?
         }
         ObjectStatement::Reindex { kind, name, concurrently, verbose, is_system } => {
-            super::reindex::reindex(*kind, name, *concurrently, *verbose, *is_system, context)
-                .await?
+            reindex::reindex(*kind, name, *concurrently, *verbose, *is_system, context).await?
         }
         ObjectStatement::SetDefault { database, role, setting, .. } => {
             database::set_default(database.as_ref(), role.as_ref(), setting, context).await?
         }
-        ObjectStatement::AlterSystem(setting) => {
-            super::system::alter(setting.as_ref(), context).await?
-        }
+        ObjectStatement::AlterSystem(setting) => system::alter(setting.as_ref(), context).await?,
         ObjectStatement::Publication(publication_statement) => {
             Box::pin(publication::run(publication_statement, context)).await?
         }
@@ -305,15 +302,15 @@ async fn object(
         }
         ObjectStatement::MoveAll(_, owners) => check_roles(owners, context).await?,
         ObjectStatement::CreateRange(name, attributes) => {
-            super::range::create(name, attributes, context).await?
+            range::create(name, attributes, context).await?
         }
         ObjectStatement::Statistics(statistics_statement) => {
-            super::statistics::run(statistics_statement, context).await?
+            statistics::run(statistics_statement, context).await?
         }
         ObjectStatement::Cluster(on, index) => {
-            super::storage_options::cluster(on.as_ref(), index.as_ref(), context).await?
+            storage_options::cluster(on.as_ref(), index.as_ref(), context).await?
         }
-        ObjectStatement::DropAbsent(dropped) => super::absent::drop(dropped, context).await?,
+        ObjectStatement::DropAbsent(dropped) => absent::drop(dropped, context).await?,
         ObjectStatement::AttachIndex(name, copy) => {
             partition::attach_index([name, copy], context).await?
         }
@@ -346,7 +343,7 @@ async fn security(statement: &SecurityStatement, context: &ExecContext) -> Resul
         }
         SecurityStatement::Privileges(change) => grant::change(change, context).await,
         SecurityStatement::Members(change) | SecurityStatement::Group(change) => {
-            super::role::change_members(change, context).await
+            role::change_members(change, context).await
         }
         SecurityStatement::Policies(table, changes) => {
             policy::change(table, changes, context).await

@@ -1,6 +1,7 @@
 //! GRANT, ALTER and COMMENT for large objects, and their dependencies on roles and databases.
 
-use crate::{grant, names};
+use crate::common::names;
+use crate::security::grant;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::auth::privilege::{self, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use crate::table::backfill::Rows;
 use bytes::Bytes;
-
-use crate::backfill::Rows;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -16,8 +15,7 @@ use shardforge_base::key::Key;
 use shardforge_base::map::stable_hash;
 use shardforge_base::routing::IndexRef;
 use shardforge_execute::constraints;
-use shardforge_kv::mvcc::version;
-use shardforge_kv::mvcc::version::VersionValue;
+use shardforge_kv::mvcc::version::{self, VersionValue};
 use shardforge_kv::txn::export::block_rows;
 use shardforge_kv::txn::types::BulkRow;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};

@@ -1,11 +1,10 @@
 //! Checks the names and values of storage parameters.
 
+use ParameterValues::{Boolean, Integer, OrAuto, Real};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::StorageOption;
 use shardforge_planner::catalog::tuning::StorageParameters;
 use shardforge_value::codec::text::parse_bool;
-
-use ParameterValues::{Boolean, Integer, OrAuto, Real};
 
 #[derive(Clone, Copy)]
 enum ParameterValues {

@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::{authorize, lock, names};
+use crate::common::{definition, lock, names};
+use crate::security::permit;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::Name;
 use shardforge_parser::ast::{
-    PublicationAction, PublicationStatement, PublicationTable, SourceExpr, StorageOption,
+    Name, PublicationAction, PublicationStatement, PublicationTable, SourceExpr, StorageOption,
 };
 use shardforge_parser::replication::parse_names;
 use shardforge_pg_catalog::replication::pgoutput::{flag, no_publication};
@@ -96,7 +96,7 @@ pub(crate) fn authorize(
             );
         }
         if let PublicationAction::Owner(to) = action {
-            authorize::authorize_owner(context, catalog, to)?;
+            permit::authorize_owner(context, catalog, to)?;
             is_broad |= publication.has_all_tables || !publication.schemas.is_empty();
         }
     }
@@ -337,7 +337,7 @@ async fn listed_tables(
     let find = |catalog: &Catalog| {
         let found = names::find(context, catalog, &listed.name)?
             .ok_or_else(|| names::undefined(&listed.name))?;
-        authorize::authorize_schema(context, catalog, found.schema(), privilege::USAGE)?;
+        permit::authorize_schema(context, catalog, found.schema(), privilege::USAGE)?;
         let table = catalog.table_by_oid(found.oid()).ok_or_else(|| refusal(found.name()))?;
         let all = if listed.only || table.has_parts() {
             vec![table]
@@ -393,8 +393,7 @@ fn filter(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<StoredSql, SqlError> {
-    let (stored, (bound, _)) =
-        super::definition::resolve(source, StoredKind::Check(table), context)?;
+    let (stored, (bound, _)) = definition::resolve(source, StoredKind::Check(table), context)?;
     let is_plain = |id: &Option<u16>| {
         id.and_then(|id| table.column_by_id(id)).is_some_and(|column| column.user_type().is_none())
     };

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::{lock, names};
+use crate::common::{defined, lock, names};
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{CreateSchema, Name, ObjectChange, ObjectStatement, Statement};
@@ -217,7 +217,7 @@ async fn move_objects(
 
     // Move the routines, the similar objects and the extensions.
     for object in catalog.summaries(database).filter(|object| object.schema == from) {
-        super::defined::change(object.address, SummaryChange::Schema(to), context).await?;
+        defined::change(object.address, SummaryChange::Schema(to), context).await?;
     }
     for extension in catalog.extensions(database).filter(|extension| extension.schema == from) {
         let find = |catalog: &Catalog| {

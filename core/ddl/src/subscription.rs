@@ -1,7 +1,6 @@
 //! CREATE, ALTER and DROP SUBSCRIPTION. The publisher's answers are awaited before the database is locked, except in DROP.
 
-use crate::alter_table::notice;
-use crate::names;
+use crate::common::names::{self, notice};
 use crate::publication::lock_database;
 use shardforge_base::conninfo::ConnectionInfo;
 use shardforge_base::error::{SqlError, sqlstate};

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::backfill::Rows;
-use crate::lock::LOOKUP_ROWS;
-use crate::{database, names};
+use crate::common::lock::LOOKUP_ROWS;
+use crate::common::names;
+use crate::database;
+use crate::table::backfill::Rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::write::TableWriter;
 use shardforge_kv::replica::request::TableUse;

@@ -46,9 +46,8 @@ impl ExpandOp {
                 super::waiting::implementation(def.oid).filter(|_| !def.columns.is_empty());
             all.push(Some(
                 match waiting.filter(|_| !def.strict || !args.iter().any(Datum::is_null)) {
-                    Some(implementation) => def.rows_of(
-                        &Box::pin(implementation.call(def, args, 0, &run.context)).await?,
-                    ),
+                    Some(implementation) => def
+                        .rows_of(&Box::pin(implementation.call(def, args, 0, &run.context)).await?),
                     None => run.with(|context| functions::call_set(def, &args, context))?,
                 },
             ));

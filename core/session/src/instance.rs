@@ -16,7 +16,7 @@ use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::NodeId;
 use shardforge_base::limit;
-use shardforge_ddl::analyze::keep_statistics;
+use shardforge_ddl::table::analyze::keep_statistics;
 use shardforge_kv::step::StepHandle;
 use shardforge_kv::step::channel::watch;
 use shardforge_kv::txn::source::TxnSource;

@@ -1,6 +1,7 @@
-//! Import cycles among the files of the executor stay small.
+//! Import cycles among the files of the executor and of schema changes stay small.
 //!
 //! Plans are trees, so the operators that create operators form a cycle with `build`. No other file has to be in it.
+//! A change of a table and a DROP can each cause the other, so they form a cycle too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,8 +10,6 @@ use std::path::Path;
 use syn::visit::Visit;
 
 use super::{Inspector, module_of, rust_files, workspace};
-
-const CYCLE_FILES_MAX: usize = 15;
 
 /// Returns the largest set of modules of which each imports all others, directly or not. `files` has the path below the
 /// crate and the text of each file.
@@ -43,9 +42,8 @@ fn largest_cycle<'a>(files: impl Iterator<Item = (&'a Path, String)>) -> Vec<Str
     cycles.max_by_key(Vec::len).unwrap_or_default()
 }
 
-#[test]
-fn the_executor_has_no_large_import_cycle() {
-    let root = workspace().join("core/execute/src");
+fn check_cycles(folder: &str, files_max: usize) {
+    let root = workspace().join(folder);
     let mut files = Vec::new();
     rust_files(&root, &mut files);
     let cycle = largest_cycle(files.iter().map(|path| {
@@ -55,7 +53,17 @@ fn the_executor_has_no_large_import_cycle() {
         )
     }));
     println!("{cycle:?}");
-    assert!((2..=CYCLE_FILES_MAX).contains(&cycle.len()), "a cycle of {} files", cycle.len());
+    assert!((2..=files_max).contains(&cycle.len()), "a cycle of {} files", cycle.len());
+}
+
+#[test]
+fn the_executor_has_no_large_import_cycle() {
+    check_cycles("core/execute/src", 15);
+}
+
+#[test]
+fn schema_changes_have_no_large_import_cycle() {
+    check_cycles("core/ddl/src", 20);
 }
 
 #[test]

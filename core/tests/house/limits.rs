@@ -11,8 +11,8 @@ const STATEFUL: &[&str] = &[
     "src/node/",
     "sql/src/store/",
     "session/src/",
-    "ddl/src/analyze",
-    "ddl/src/index_job",
+    "ddl/src/table/analyze",
+    "ddl/src/index/index_job",
     "sql/src/context/vector_cache",
     "execute/src/write",
 ];

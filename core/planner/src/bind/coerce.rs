@@ -34,8 +34,8 @@ impl Binder<'_> {
                 Ok(Some(cast_to(typed, to, context)?))
             };
         }
-        if let Some((cast, key)) = self.cast_for(&value.ty, to, context) {
-            return self.defined_cast(cast, key, value, to, context).map(Some);
+        if let Some(cast) = self.cast_for(&value.ty, to, context) {
+            return self.defined_cast(cast, value, to, context).map(Some);
         }
         if !can_cast(&value.ty, to, context) {
             return Ok(self.parent_row(&value, to));

@@ -340,8 +340,8 @@ impl Binder<'_> {
         }
 
         // Try a user-defined cast first. Without a built-in cast, a row may still convert to its parent's row type.
-        if let Some((cast, key)) = self.cast_for(&from, &to, CastContext::Explicit) {
-            return self.defined_cast(cast, key, value, &to, CastContext::Explicit);
+        if let Some(cast) = self.cast_for(&from, &to, CastContext::Explicit) {
+            return self.defined_cast(cast, value, &to, CastContext::Explicit);
         }
         if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit)
             && !self.is_former_row(&value, &to)

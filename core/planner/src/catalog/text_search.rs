@@ -96,7 +96,7 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the OID of the object with a name, or `None` if there is none.
     pub fn find_search_object(self, ty: u32, name: &ObjectName) -> Option<u32> {
-        match built_in_objects(ty).find(|object| self.is_built_in(name, (object.0, &object.1))) {
+        match built_in_objects(ty).find(|object| self.is_built_in(name, object.0, &object.1)) {
             Some((oid, _)) => Some(oid),
             None if ty == REGCONFIG => Some(self.named::<ConfigurationDescriptor>(name)?.oid),
             None => Some(self.named::<DictionaryDescriptor>(name)?.oid),

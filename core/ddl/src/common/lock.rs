@@ -1,0 +1,295 @@
+//! Finds an object by its name and locks it.
+//!
+//! While a statement waits for the lock, another transaction may change, drop or rename the object. So the name is
+//! looked up again under the lock. If it now refers to another descriptor, that one is locked.
+//!
+//! # Invariants
+//!
+//! * A new descriptor is made from the newest one. The commit fails if another transaction has changed the
+//!   descriptor, even if the lock was lost ([`rows::Locked`]).
+//!
+//! # Source
+//!
+//! PostgreSQL's `RangeVarGetRelidExtended`, which looks a name up again after each wait.
+
+use std::rc::Rc;
+
+use crate::common::names;
+use crate::security::permit;
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::auth::privilege::{self, Rights};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::LockWait;
+use shardforge_parser::ast::ObjectName;
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::cast::CastDescriptor;
+use shardforge_planner::catalog::collation::CollationDescriptor;
+use shardforge_planner::catalog::descriptor::{
+    DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
+};
+use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeDescriptor, ViewDescriptor};
+use shardforge_planner::catalog::operator::OperatorDescriptor;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::system_table::Descriptor;
+use shardforge_planner::catalog::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::rows::{self, Locked};
+use shardforge_sql::store::table_access::TableAccess;
+
+/// Maximum number of lookups while other transactions keep changing the object.
+pub(crate) const BINDS_MAX: usize = 64;
+/// The work of locking an object and looking it up again, in rows. A statement may name very many objects.
+pub(crate) const LOOKUP_ROWS: usize = 250;
+
+/// An object that a schema change can lock.
+pub(crate) trait Lockable: Descriptor {
+    /// Returns the table to lock against its users, if the object is one.
+    fn table(&self) -> Option<&TableDescriptor> {
+        None
+    }
+}
+
+impl Lockable for TableDescriptor {
+    fn table(&self) -> Option<&TableDescriptor> {
+        Some(self)
+    }
+}
+
+impl Lockable for SequenceDescriptor {}
+impl Lockable for TypeDescriptor {}
+impl Lockable for ViewDescriptor {}
+impl Lockable for RoutineDescriptor {}
+impl Lockable for OperatorDescriptor {}
+impl Lockable for CastDescriptor {}
+impl Lockable for CollationDescriptor {}
+impl Lockable for ConfigurationDescriptor {}
+impl Lockable for DictionaryDescriptor {}
+impl Lockable for DatabaseDescriptor {}
+impl Lockable for ExtensionDescriptor {}
+impl Lockable for Principal {}
+
+/// Finds an object with `find` and locks it until the transaction ends. Waits until no other transaction uses the
+/// object.
+///
+/// After the wait the catalog is read again, and `find` is called with it. Returns `None` if `find` does.
+pub(crate) async fn bind<D: Lockable>(
+    context: &ExecContext,
+    find: impl Fn(&Catalog) -> Result<Option<Rc<D>>, SqlError>,
+) -> Result<Option<Locked<D>>, SqlError> {
+    bind_against(context, TableUse::Read, find).await
+}
+
+/// As [`bind`], but does not wait for transactions that use the table only in a weaker way than `from`. With `None`
+/// it excludes only other schema changes.
+pub(crate) async fn bind_against<D: Lockable>(
+    context: &ExecContext,
+    from: impl Into<Option<TableUse>>,
+    find: impl Fn(&Catalog) -> Result<Option<Rc<D>>, SqlError>,
+) -> Result<Option<Locked<D>>, SqlError> {
+    let find = |catalog: &Catalog| find(catalog).map(Vec::from_iter);
+    Ok(bind_all(context, from.into(), &find).await?.pop())
+}
+
+/// Finds objects in a catalog.
+type Finder<'a, D> = &'a dyn Fn(&Catalog) -> Result<Vec<Rc<D>>, SqlError>;
+
+/// As [`bind_against`], for any number of objects.
+pub(crate) async fn bind_all<D: Lockable>(
+    context: &ExecContext,
+    from: Option<TableUse>,
+    find: Finder<'_, D>,
+) -> Result<Vec<Locked<D>>, SqlError> {
+    let open = &context.open;
+    let wait = context.facts.wait;
+    for _ in 0..BINDS_MAX {
+        context.tick(LOOKUP_ROWS).await;
+        let found = find(&*open.catalog().await?)?;
+        if found.is_empty() {
+            return Ok(Vec::new());
+        }
+        close(found.iter().filter_map(|descriptor| descriptor.table()).collect(), from, context)
+            .await?;
+        let mut locked = Vec::with_capacity(found.len());
+        for descriptor in &found {
+            context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
+            locked.extend(rows::lock::<D>(&open.txn, descriptor.key(), wait).await?);
+        }
+        open.renew_catalog(&context.services).await?;
+        let now = find(&*open.catalog().await?)?;
+        // Equal tables need no encoding. Others may differ only in the types that the catalog has completed.
+        let is_same = |(held, now): (&Locked<D>, &Rc<D>)| {
+            now.table().is_some() && held.value.table() == now.table()
+                || held.value.encode() == now.encode()
+        };
+        if now.is_empty() || locked.len() == now.len() && locked.iter().zip(&now).all(is_same) {
+            return Ok(locked
+                .into_iter()
+                .zip(now)
+                .map(|(held, value)| Locked { value, ..held })
+                .collect());
+        }
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+/// Begins a schema change, and waits for the transactions whose use of these tables is `from` or stronger.
+async fn close(
+    mut tables: Vec<&TableDescriptor>,
+    from: Option<TableUse>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let open = &context.open;
+    let wait = context.facts.wait;
+    for table in &tables {
+        let catalog = open.catalog().await?;
+        if catalog
+            .ancestors(table)
+            .any(|ancestor| context.nesting.tables.borrow().contains(&ancestor.id))
+        {
+            let message =
+                "cannot change a table that is being used by active queries in this session";
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+        }
+        if from.is_some() {
+            shardforge_execute::trigger::check_no_events(table, context)?;
+        }
+    }
+    open.change_catalog()?;
+    tables.retain(|table| !open.is_new(table.id));
+    let Some(from) = from else { return Ok(()) };
+    for some in tables.chunks(shardforge_kv::knob::tables_at_once()) {
+        context.tick(LOOKUP_ROWS * (some.len() - 1)).await;
+        open.txn
+            .lock_tables(&Vec::from_iter(some.iter().map(|table| table.id)), from, wait)
+            .await?;
+        if from == TableUse::Read {
+            for table in some {
+                open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
+            }
+            open.txn.follow_catalog().await?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves the transaction to the newest catalog. Call it after the lock of an object whose dependents matter: their creators have
+/// only shared that lock, and have not changed the object.
+pub(crate) async fn see_dependents(context: &ExecContext) -> Result<(), SqlError> {
+    context.open.txn.follow_catalog().await?;
+    context.open.renew_catalog(&context.services).await
+}
+
+/// Returns the table with this name and records that the transaction uses it until it ends. Waits while a schema
+/// change has closed the table. The role needs one of `rights` for a part of the table.
+pub async fn used_table(
+    context: &ExecContext,
+    name: &ObjectName,
+    what: TableUse,
+    rights: Rights,
+    wait: LockWait,
+) -> Result<Rc<TableDescriptor>, SqlError> {
+    let find = |catalog: &Catalog| {
+        let table = names::table(context, catalog, name)?;
+        permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+        context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
+        context.check_session(catalog, table.oid).map(|_| Some(table))
+    };
+    used(context, what, wait, find).await?.ok_or_else(|| names::undefined(name))
+}
+
+/// As [`used_table`], for a table that the caller may read. Returns `None` if it was dropped meanwhile.
+pub async fn used_oid(
+    context: &ExecContext,
+    oid: u32,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+    used(context, TableUse::Read, context.facts.wait, find).await
+}
+
+pub(crate) async fn used(
+    context: &ExecContext,
+    what: TableUse,
+    wait: LockWait,
+    find: impl Fn(&Catalog) -> Result<Option<Rc<TableDescriptor>>, SqlError>,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
+    let open = &context.open;
+    for _ in 0..BINDS_MAX {
+        context.tick(1).await;
+        let catalog = open.catalog().await?;
+        let Some(table) = find(&catalog)? else { return Ok(None) };
+        let uses =
+            Vec::from_iter(catalog.partition_tree(&table).map(|partition| (partition.id, what)));
+        let Some(closed) = open.use_tables(&uses, false) else { return Ok(Some(table)) };
+        open.await_tables(closed, &uses, wait, &context.services).await?;
+    }
+    Err(TxnError::Serialization("other transactions changed the table too often").into())
+}
+
+/// Makes the shards refuse writers with the table's current descriptor. If the transaction ends without a new
+/// descriptor, the current one is published again under a higher version.
+pub(crate) async fn fence(
+    context: &ExecContext,
+    locked: &Locked<TableDescriptor>,
+) -> Result<(), SqlError> {
+    fence_all(context, vec![locked]).await
+}
+
+/// As [`fence`], for any number of tables.
+pub(crate) async fn fence_all(
+    context: &ExecContext,
+    mut all: Vec<&Locked<TableDescriptor>>,
+) -> Result<(), SqlError> {
+    // No other transaction can see a new table.
+    all.retain(|locked| !context.open.is_new(locked.value.id));
+    for some in all.chunks(shardforge_kv::knob::tables_at_once()) {
+        some.iter().for_each(|locked| context.open.note_fence(locked));
+        let rows = some.iter().map(|locked| TableAccess::new(Rc::clone(&locked.value)).rows());
+        context.open.txn.fence_tables(&Vec::from_iter(rows)).await?;
+    }
+    Ok(())
+}
+
+/// Locks and fences those tables with these OIDs that exist.
+pub(crate) async fn fenced_tables(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<Vec<Locked<TableDescriptor>>, SqlError> {
+    let find = |catalog: &Catalog| {
+        Ok(Vec::from_iter(oids.iter().filter_map(|oid| catalog.table_by_oid(*oid).cloned())))
+    };
+    let all = bind_all(context, Some(TableUse::Read), &find).await?;
+    fence_all(context, all.iter().collect()).await?;
+    Ok(all)
+}
+
+/// Locks the table with an OID, if it exists.
+pub(crate) async fn table(
+    context: &ExecContext,
+    oid: u32,
+) -> Result<Option<Locked<TableDescriptor>>, SqlError> {
+    bind(context, |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned())).await
+}
+
+/// Locks the table with a name.
+pub(crate) async fn named_table(
+    context: &ExecContext,
+    name: &ObjectName,
+) -> Result<Locked<TableDescriptor>, SqlError> {
+    bind(context, |catalog: &Catalog| names::table(context, catalog, name).map(Some))
+        .await?
+        .ok_or_else(|| names::undefined(name))
+}
+
+/// Locks the type with an OID, if it exists.
+pub(crate) async fn user_type(
+    context: &ExecContext,
+    oid: u32,
+) -> Result<Option<Locked<TypeDescriptor>>, SqlError> {
+    bind(context, |catalog: &Catalog| {
+        Ok(catalog.type_by_oid(oid).map(|user_type| Rc::clone(&user_type.descriptor)))
+    })
+    .await
+}

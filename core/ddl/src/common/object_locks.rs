@@ -1,0 +1,125 @@
+//! Keeps the objects that a new definition refers to until its transaction ends.
+//!
+//! Each OID has a lock. A definition that names an object excludes only its DROP. One that reads a table also excludes
+//! the changes that close the table. The commit fails if the locks were lost and the catalog has changed
+//! (`docs/decisions/0470-locks-of-definitions.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use crate::common::lock::{LOOKUP_ROWS, see_dependents, used_oid};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::key::{Key, Span};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_planner::catalog::address::ObjectAddress;
+use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::rows;
+
+/// Keeps other transactions from dropping the roles that a statement has named, and the objects on which its definitions newly
+/// depend. Fails with 42704 if one has done so. The statement has begun with the catalog `before`.
+pub(crate) async fn named_objects(context: &ExecContext, before: &Catalog) -> Result<(), SqlError> {
+    let our_catalog = context.open.catalog().await?;
+    let oids = context.named_roles.take().into_iter().chain(our_catalog.newly_named(before));
+    let mut named = BTreeMap::new();
+    for oid in BTreeSet::from_iter(oids.filter(|oid| FIRST_USER_OID <= *oid)) {
+        context.tick(1).await;
+        let earlier = describing_row(before, oid).or_else(|| describing_row(before.present(), oid));
+        // No other transaction sees an object that the statement has created.
+        let row = earlier.or_else(|| {
+            describing_row(&our_catalog, oid).filter(|row| !is_written(context, row.key.clone()))
+        });
+        named.extend(row.map(|row| (row.oid, row)));
+    }
+    if named.is_empty() {
+        return Ok(());
+    }
+
+    // Lock the objects, and check that they still exist.
+    for oid in named.keys() {
+        context.tick(LOOKUP_ROWS).await;
+        context.open.txn.lock_object(*oid, LockMode::KeyShared, context.facts.wait).await?;
+    }
+    let newest = context.services.catalog.refresh(&context.services.source).await?;
+    for DescribingRow { oid, word, key } in named.into_values() {
+        if describing_row(&newest, oid).is_none() && !is_written(context, key) {
+            let message = format!("{word} {oid} was concurrently dropped");
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+    }
+    Ok(())
+}
+
+/// Keeps other transactions from changing or dropping a table or a view that a new definition reads. Does nothing for other
+/// objects. The catalog may be newer afterwards.
+pub(crate) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let open = &context.open;
+    let services = &context.services;
+    if let Some(view) = open.catalog().await?.view_by_oid(oid) {
+        open.change_catalog()?;
+        rows::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
+        return open.renew_catalog(services).await;
+    }
+    let table = used_oid(context, oid).await?;
+    let Some(table) = table.filter(|table| !is_written(context, table.key())) else {
+        return Ok(());
+    };
+    // A schema change does not wait for the uses at a node that is silent or has restarted.
+    open.txn.lock_object(table.oid, LockMode::Shared, context.facts.wait).await?;
+    let newest = services.catalog.refresh(&services.source).await?;
+    let key = |table: &Rc<TableDescriptor>| table.declared_key().map(|key| key.oid);
+    let is_same = |now: &Rc<TableDescriptor>| {
+        (&now.schema, &now.columns, key(now)) == (&table.schema, &table.columns, key(&table))
+    };
+    if !newest.table_by_oid(table.oid).is_some_and(is_same) || open.catalog().await?.is_altered(oid)
+    {
+        see_dependents(context).await?;
+    }
+    Ok(())
+}
+
+fn is_written(context: &ExecContext, key: Key) -> bool {
+    !context.open.txn.own_writes(&Span::point(key)).is_empty()
+}
+
+/// The row of the catalog that describes an object.
+struct DescribingRow {
+    /// The OID of the object. For an array type it is that of the elements.
+    oid: u32,
+    /// The word for its kind in messages.
+    word: &'static str,
+    key: Key,
+}
+
+fn describing_row(catalog: &Catalog, oid: u32) -> Option<DescribingRow> {
+    if let Some(role) = catalog.security.roles.get(&oid) {
+        return Some(DescribingRow { oid, word: "role", key: role.key() });
+    }
+    let address = catalog.address(oid)?;
+    let (word, key) = match address {
+        ObjectAddress::Type(_) | ObjectAddress::ArrayOf(_) => {
+            ("type", catalog.type_by_oid(oid)?.descriptor.key())
+        }
+        _ if address.is_defined() => (catalog.summary(oid)?.word, catalog.row_of(address)?.1),
+        _ => match catalog.relation_by_oid(oid)? {
+            Relation::Table(table) | Relation::Index(table, _) => ("relation", table.key()),
+            Relation::Sequence(sequence) => ("relation", sequence.key()),
+            Relation::View(view) => ("relation", view.key()),
+        },
+    };
+    Some(DescribingRow { oid: address.oid(), word, key })
+}
+
+/// Waits for the new definitions that name these objects, and keeps further ones waiting.
+pub(crate) async fn exclude_references(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<(), SqlError> {
+    for oid in oids {
+        context.tick(LOOKUP_ROWS).await;
+        context.open.txn.lock_object(*oid, LockMode::Exclusive, context.facts.wait).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,381 @@
+//! Builds an index while its table is written. Each step is a short transaction.
+//!
+//! The descriptor has the phase ([`BuildPhase`]), so any session can continue, also beside another one. In each phase the job
+//! waits for the transactions with older descriptors, places a fence against those that it has missed, and publishes the next phase.
+//!
+//! # Invariants
+//!
+//! * Writers that can commit are at most one phase apart.
+//! * An entry is written only under the lock of its row. So each entry has a row, in all phases.
+//!
+//! # Source
+//!
+//! Rae and others, "Online, Asynchronous Schema Change in F1" (2013). See `docs/decisions/0790-online-index-builds.md`.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::common::{lock, names};
+use crate::maintenance;
+use crate::table::{backfill, foreign_key, new_version};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::key::Span;
+use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::time::{Mono, Wall};
+use shardforge_execute::write::TableWriter;
+use shardforge_kv::knob;
+use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::{CommandNumber, LockWait, Locking, ScanRequest};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::table_access::TableAccess;
+
+/// The first and the longest pause before the job looks again at what it waits for.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// How often a unique index is filled, if writers keep removing duplicates.
+const FILLS_MAX: u32 = 4;
+
+/// The work on one index. A step returns its successor, which counts once the step has committed.
+#[derive(Clone, Debug, Default)]
+pub struct IndexJob {
+    /// The OID of the index.
+    pub index: u32,
+    /// The number of rows that have got their entries.
+    pub rows: i64,
+    /// The time to wait before the step.
+    pub pause: Duration,
+    /// The storage of the table and the start of the phase, to which `next` belongs.
+    state: Option<(TableId, u32)>,
+    next: Step,
+    fills: u32,
+    /// The versions of referring tables whose writers may lock the entries of a replaced index.
+    referring: Vec<IndexRef>,
+    /// Whether the job ends with the removal of the index.
+    is_dropping: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Step {
+    #[default]
+    Begin,
+    /// Finds the open transactions.
+    List,
+    /// Waits for these transactions, by process and number, since this time.
+    Wait(Vec<(u32, u64)>, Mono),
+    Fence,
+    /// Writes the entries of so many rows at the start of a span.
+    Fill(Span, usize),
+    Compare,
+    Publish,
+}
+
+/// Returns the process number and the start of a statement's session.
+pub(crate) fn session_of(context: &ExecContext) -> (u32, Wall) {
+    let process = context.facts.info.backend_pid as u32;
+    let clients = context.services.clients.borrow();
+    (process, clients.get(&process).map(|client| client.activity.connected).unwrap_or_default())
+}
+
+/// Lets this session build the index at a position of a new descriptor, or continue its build, after the commit.
+pub(crate) fn begin(
+    table: &mut TableDescriptor,
+    at: usize,
+    replaces: Option<u32>,
+    context: &ExecContext,
+) {
+    let index = &mut table.indexes[at];
+    let session = session_of(context);
+    let first = IndexBuild {
+        phase: BuildPhase::DeleteOnly,
+        since: table.version,
+        replaces,
+        session,
+        attempts: Default::default(),
+    };
+    index.options.build = Some(match index.options.build {
+        Some(IndexBuild { phase: BuildPhase::Failed, replaces, .. }) => {
+            IndexBuild { replaces, ..first }
+        }
+        Some(ended) if ended.attempts.is_abandoned => {
+            IndexBuild { session, attempts: first.attempts, ..ended }
+        }
+        Some(running) => IndexBuild { session, ..running },
+        None => first,
+    });
+    context.facts.objects.index_jobs.borrow_mut().push(index.oid);
+}
+
+fn find(catalog: &Catalog, index: u32) -> Option<(Rc<TableDescriptor>, usize)> {
+    let Relation::Index(table, at) = catalog.relation_by_oid(index)? else { return None };
+    Some((Rc::clone(table), *at))
+}
+
+/// Locks the table of an invalid index against schema changes, and publishes what `change` makes of it, if it returns true.
+async fn publish(
+    index: u32,
+    context: &ExecContext,
+    change: impl AsyncFnOnce(&mut TableDescriptor, usize, IndexBuild) -> Result<bool, SqlError>,
+) -> Result<(), SqlError> {
+    let table = |catalog: &Catalog| Ok(find(catalog, index).map(|(table, _)| table));
+    let Some(locked) = lock::bind_against(context, None, table).await? else { return Ok(()) };
+    let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+    if let Some(at) = new.indexes.iter().position(|stored_index| stored_index.oid == index)
+        && let Some(build) = new.indexes[at].options.build
+        && change(&mut new, at, build).await?
+    {
+        new_version::replace(context, &locked, &new).await?;
+    }
+    Ok(())
+}
+
+/// Ends a build for good. The removal of replaced entries cannot be ended.
+pub async fn give_up(index: u32, context: &ExecContext) -> Result<(), SqlError> {
+    publish(index, context, async |table, at, build| {
+        table.indexes[at].options.build =
+            Some(IndexBuild { phase: BuildPhase::Failed, since: table.version, ..build });
+        Ok(matches!(build.phase, BuildPhase::DeleteOnly | BuildPhase::WriteOnly))
+    })
+    .await
+}
+
+fn stopped(why: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("the index cannot be built: {why}"),
+    )
+}
+
+impl IndexJob {
+    pub fn new(index: u32) -> Self {
+        Self { index, ..Self::default() }
+    }
+
+    /// Whether it waits for older transactions.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.next, Step::Wait(..))
+    }
+
+    /// Whether its next step computes entries, and so runs the code of the index.
+    pub fn is_filling(&self) -> bool {
+        matches!(self.next, Step::Fill(..))
+    }
+
+    /// Takes one step in a new transaction at READ COMMITTED. Returns `None` if the job is complete.
+    ///
+    /// # Errors
+    ///
+    /// Those of the transaction and of the entries; 55000 if another session has dropped the index or ended its build.
+    pub async fn step(mut self, context: &ExecContext) -> Result<Option<Self>, SqlError> {
+        let catalog = context.open.catalog().await?;
+        let Some((table, at)) = find(&catalog, self.index) else {
+            return if self.is_dropping { Ok(None) } else { Err(stopped("it was dropped")) };
+        };
+        let Some(build) = table.indexes[at].options.build else { return Ok(None) };
+        self.is_dropping = matches!(build.phase, BuildPhase::Replaced | BuildPhase::Dropping);
+
+        // Start again if the table has other storage, or the build is in another phase.
+        if self.state.replace((table.id, build.since)) != self.state {
+            self.next = Step::Begin;
+        }
+        let access = Rc::new(TableAccess::new(Rc::clone(&table)));
+        let longer = (2 * std::mem::take(&mut self.pause)).clamp(PAUSE_MIN, PAUSE_MAX);
+        let first_batch = || Step::Fill(access.span(IndexId(0)), knob::build_first_rows());
+
+        // Batches and comparisons use the table as a writer does. If that is not possible now, wait and repeat.
+        if matches!(self.next, Step::Fill(..) | Step::Compare)
+            && !context.open.txn.use_table(table.id, TableUse::Write)
+        {
+            context.open.txn.await_table(table.id, context.facts.wait).await?;
+            return Ok(Some(self));
+        }
+        self.next = match std::mem::take(&mut self.next) {
+            _ if build.phase == BuildPhase::Failed => {
+                return Err(stopped("it has failed in another session"));
+            }
+            Step::Begin
+                if let (BuildPhase::Replaced, Some(old)) = (build.phase, build.replaces) =>
+            {
+                self.referring = foreign_key::renew_referring(table.oid, old, context).await?;
+                Step::List
+            }
+            // Wait for the transactions that began before this phase, with growing pauses.
+            waiting @ (Step::Begin | Step::List | Step::Wait(..)) => {
+                self.pause = longer;
+                older_transactions(waiting, table.id, &self.referring, build.phase, context).await?
+            }
+            Step::Fence => {
+                self.fence(IndexRef { version: build.since - 1, ..access.rows() }, context).await?;
+                if build.phase == BuildPhase::WriteOnly { first_batch() } else { Step::Publish }
+            }
+            Step::Fill(span, count) => {
+                // Fill one batch as the table's owner. After a lock conflict, repeat it with a quarter of the rows.
+                let owner = context.as_owner(&catalog, table.owner);
+                match fill_batch(&access, at, span.clone(), count, &owner).await {
+                    Ok((rows, rest)) => self.filled(rows, rest, count, table.indexes[at].unique),
+                    Err(error)
+                        if error.state == sqlstate::LOCK_NOT_AVAILABLE && !error.is_raised =>
+                    {
+                        self.pause = longer * u32::from(count == 1);
+                        Step::Fill(span, count.div_ceil(4))
+                    }
+                    Err(error) => return Err(backfill::could_not_create(error, &table)),
+                }
+            }
+            Step::Compare => {
+                // Fill the index again if its entries differ from the rows.
+                if self.is_complete(&table, &context.as_owner(&catalog, table.owner)).await? {
+                    Step::Publish
+                } else {
+                    first_batch()
+                }
+            }
+            Step::Publish => self.next_phase(context).await.map(|()| Step::Begin)?,
+        };
+        Ok(Some(self))
+    }
+
+    /// Refuses the writers that the wait has missed.
+    async fn fence(
+        &mut self,
+        indexed_table: IndexRef,
+        context: &ExecContext,
+    ) -> Result<(), SqlError> {
+        for table in std::mem::take(&mut self.referring).into_iter().chain([indexed_table]) {
+            context.open.txn.fence_table(table).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the step after a batch of at most `count` rows.
+    fn filled(&mut self, rows: usize, rest: Option<Span>, count: usize, is_unique: bool) -> Step {
+        shardforge_kv::mark!(IndexBatchFilled);
+        self.rows += rows as i64;
+        let last = if is_unique { Step::Compare } else { Step::Publish };
+        rest.map_or(last, |rest| Step::Fill(rest, (2 * count).min(knob::build_rows_max())))
+    }
+
+    /// Whether each row has its entry in a unique index. A writer that removes one of two equal rows may remove that of the other one.
+    async fn is_complete(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        context: &ExecContext,
+    ) -> Result<bool, SqlError> {
+        let Some(difference) =
+            maintenance::compare_indexes(table, |index| index.oid == self.index, context)
+                .await?
+                .pop()
+        else {
+            return Ok(true);
+        };
+        (self.fills, self.rows) = (self.fills + 1, 0);
+        if self.fills < FILLS_MAX { Ok(false) } else { Err(stopped(&difference)) }
+    }
+
+    async fn next_phase(&self, context: &ExecContext) -> Result<(), SqlError> {
+        shardforge_kv::mark!(IndexPhaseEnded);
+        publish(self.index, context, async |table, at, build| {
+            let phase = match (build.phase, build.replaces) {
+                _ if self.state != Some((table.id, build.since)) => return Ok(false),
+                (BuildPhase::Failed, _) => return Ok(false),
+                (BuildPhase::DeleteOnly, _) => Some(BuildPhase::WriteOnly),
+                (BuildPhase::WriteOnly, None) => None,
+                (BuildPhase::WriteOnly, Some(old)) => {
+                    let old = table.indexes.iter().position(|index| index.oid == old);
+                    if let Some([old, new]) =
+                        old.and_then(|old| table.indexes.get_disjoint_mut([old, at]).ok())
+                    {
+                        std::mem::swap(&mut old.id, &mut new.id);
+                        std::mem::swap(&mut old.options.is_covering, &mut new.options.is_covering);
+                        std::mem::swap(&mut old.options.is_inverted, &mut new.options.is_inverted);
+                    }
+                    Some(BuildPhase::Replaced)
+                }
+                (BuildPhase::Replaced, _) => Some(BuildPhase::Dropping),
+                (BuildPhase::Dropping, _) => {
+                    let gone = table.indexes.remove(at);
+                    return names::release(context, table.database, &table.schema, &gone.name)
+                        .await
+                        .map(|()| true);
+                }
+            };
+            table.indexes[at].options.build =
+                phase.map(|phase| IndexBuild { phase, since: table.version, ..build });
+            Ok(true)
+        })
+        .await
+    }
+}
+
+/// Looks once for the transactions that may use a descriptor from before a phase.
+async fn older_transactions(
+    step: Step,
+    table: TableId,
+    referring: &[IndexRef],
+    phase: BuildPhase,
+    context: &ExecContext,
+) -> Result<Step, SqlError> {
+    let sessions = context.services.all_sessions().await;
+    let now = context.services.clock.now().mono;
+    let open = || {
+        sessions
+            .iter()
+            .filter(|session| session.database == context.facts.database.name)
+            .filter_map(|session| Some((session.process, session.open.as_ref()?)))
+    };
+    let (older, since) = match step {
+        Step::Wait(older, since) => (older, since),
+        _ => (open().map(|(process, transaction)| (process, transaction.number)).collect(), now),
+    };
+    if !open().any(|(process, transaction)| {
+        older.binary_search(&(process, transaction.number)).is_ok()
+            && (transaction.delays_build(table, phase)
+                || referring.iter().any(|referring_table| {
+                    transaction.delays_build(referring_table.table, BuildPhase::WriteOnly)
+                }))
+    }) {
+        return Ok(Step::Fence);
+    }
+    match context.facts.wait {
+        LockWait::Timeout(patience) if patience <= now.since(since) => {
+            Err(TxnError::LockTimeout.into())
+        }
+        _ => Ok(Step::Wait(older, since)),
+    }
+}
+
+/// Returns the number of rows that have got their entries, and the rest of the span.
+async fn fill_batch(
+    access: &Rc<TableAccess>,
+    at: usize,
+    span: Span,
+    rows_max: usize,
+    context: &ExecContext,
+) -> Result<(usize, Option<Span>), SqlError> {
+    // The job never waits while it has a lock, so it is no part of a deadlock.
+    let txn = &context.open.txn;
+    let wait = if rows_max == 1 { LockWait::Forever } else { LockWait::No };
+    let batch = txn
+        .scan(ScanRequest {
+            index_ref: access.rows(),
+            route: Route::All,
+            span,
+            reverse: false,
+            rows_max,
+            lock: LockMode::None,
+            wait,
+        })
+        .await?;
+    let count = batch.rows.len();
+    let keys = batch.rows.iter().map(|row| row.key.clone()).collect();
+    let newest = access
+        .lock(txn, keys, Locking { mode: LockMode::Shared, wait }, CommandNumber::NEWEST)
+        .await?;
+    let rows = newest.into_iter().flatten().collect();
+    TableWriter::new(context, Rc::clone(access)).backfill(at, rows).await?;
+    Ok((count, batch.resume))
+}

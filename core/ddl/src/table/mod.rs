@@ -1,0 +1,35 @@
+//! Tables, views and sequences.
+
+pub(crate) mod alter_column;
+pub(crate) mod alter_table;
+pub(crate) mod alter_view;
+pub mod analyze;
+pub mod backfill;
+pub(crate) mod change;
+pub(crate) mod check;
+pub(crate) mod columns;
+pub(crate) mod create_sequence;
+pub(crate) mod create_table;
+pub(crate) mod draft;
+pub(crate) mod foreign_key;
+pub(crate) mod inherit;
+pub(crate) mod inheritance;
+pub(crate) mod like;
+pub(crate) mod lock_table;
+pub(crate) mod materialized;
+pub(crate) mod merge_columns;
+pub(crate) mod new_version;
+pub(crate) mod partition;
+pub(crate) mod partition_bound;
+pub(crate) mod partition_rules;
+pub(crate) mod rename;
+pub(crate) mod sample;
+pub(crate) mod sequence;
+pub(crate) mod statistics;
+pub(crate) mod storage_options;
+pub(crate) mod table_as;
+pub mod table_job;
+pub(crate) mod truncate;
+pub(crate) mod typed_table;
+pub(crate) mod validate;
+pub(crate) mod view;

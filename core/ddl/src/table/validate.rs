@@ -1,0 +1,69 @@
+//! VALIDATE CONSTRAINT while the table is written.
+//!
+//! All writers respect a constraint that is NOT VALID. So it is valid from any later snapshot on in which no row violates it.
+
+use std::rc::Rc;
+
+use crate::common::{lock, names};
+use crate::table::{backfill, foreign_key, new_version};
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{IsolationLevel, Name, ObjectName};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::modes::Modes;
+use shardforge_sql::context::transaction::OpenTransaction;
+
+/// Validates a constraint. Returns false if that needs the lock of the table, or if there is nothing to validate.
+pub(crate) async fn online(
+    table: &ObjectName,
+    name: &Name,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let check = |table: &TableDescriptor| {
+        table.checks.iter().position(|check| check.name == name.text && !check.valid)
+    };
+    let key = |table: &TableDescriptor| {
+        table.foreign_keys.iter().position(|key| key.name == name.text && !key.valid)
+    };
+    let find = |catalog: &Catalog| {
+        Ok(names::find_table(context, catalog, table)?.filter(|table| {
+            table.routing().is_none()
+                && catalog.child_tables(table.oid).next().is_none()
+                && check(table).or(key(table)).is_some()
+        }))
+    };
+    // The snapshot would lack the rows of this transaction.
+    if context.open.txn.has_writes() {
+        return Ok(false);
+    }
+    let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(false) };
+    let old = &locked.value;
+    let services = &context.services;
+    // The reads of this transaction could conflict with the writers.
+    let modes = Modes {
+        level: IsolationLevel::RepeatableRead,
+        read_only: true,
+        deferrable: false,
+        allows_stale: false,
+    };
+    let open = Rc::new(OpenTransaction::begin(services, modes, false, Vec::new(), 0));
+    open.begin_statement(services).await?;
+    let snapshot = ExecContext::new(Rc::clone(services), open, Rc::from([]), context.facts.clone());
+    let mut new = TableDescriptor { version: old.version + 1, ..(**old).clone() };
+    if let Some(at) = check(old) {
+        backfill::table(
+            &snapshot,
+            old,
+            old,
+            &backfill::Filling { checks: vec![at], ..Default::default() },
+        )
+        .await?;
+        new.checks[at].valid = true;
+    } else if let Some(at) = key(old) {
+        foreign_key::validate(&snapshot, old, &old.foreign_keys[at]).await?;
+        new.foreign_keys[at].valid = true;
+    }
+    new.jobs = new.open_jobs().map(|(job, _)| job).collect();
+    new_version::replace(context, &locked, &new).await.map(|()| true)
+}

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use shardforge_core::sql::protocol::ClientRequest;
 
-use crate::harness::{Client, World, render};
+use crate::harness::{Client, World, new_replies, render, send_waiting};
 
 /// Runs a statement with a parameter in the extended protocol. `format` is 0 for text and 1 for binary.
 fn ask(world: &mut World, client: &Client, sql: &str, value: &str, format: i16) -> String {
@@ -330,4 +330,24 @@ fn a_change_through_a_barrier_searches_no_index_on_an_expression() {
             world.query(&client, &format!("explain delete from {view} where lower(word) = 'a'"));
         assert!(plan.contains("Delete") && plan.contains("lowered") == searches, "{plan}");
     }
+}
+
+/// The second session sees the same dependency before its wait. That one is gone when it adds its own.
+#[test]
+fn a_dependency_that_is_added_again_after_a_wait_excludes_a_drop() {
+    let mut world = World::new();
+    let first = world.client();
+    let second = world.client();
+    world.query(&first, "create function f() returns int return 1");
+    world.query(&first, "create table t (a int default f())");
+    world.query(&first, "begin; alter table t alter a drop default");
+    world.query(&second, "begin");
+    send_waiting(&mut world, &second, "alter table t alter a set default f()");
+    world.query(&first, "commit");
+    assert_eq!(new_replies(&mut world, &second), "ALTER TABLE\n");
+
+    send_waiting(&mut world, &first, "drop function f");
+    world.query(&second, "commit");
+    let refusal = new_replies(&mut world, &first);
+    assert!(refusal.contains("2BP01"), "{refusal}");
 }

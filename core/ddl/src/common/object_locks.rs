@@ -22,7 +22,15 @@ use shardforge_sql::store::rows;
 /// depend. Fails with 42704 if one has done so. The statement has begun with the catalog `before`.
 pub(crate) async fn named_objects(context: &ExecContext, before: &Catalog) -> Result<(), SqlError> {
     let our_catalog = context.open.catalog().await?;
-    let oids = context.named_roles.take().into_iter().chain(our_catalog.newly_named(before));
+
+    // A committed dependency needs no lock, because a DROP finds it. Only the newest catalog proves that it still exists.
+    let mut edges = our_catalog.named_since(before);
+    if edges.iter().any(|(database, edge)| before.has_dependency(*database, edge)) {
+        let newest = context.services.catalog.refresh(&context.services.source).await?;
+        edges.retain(|(database, edge)| !newest.has_dependency(*database, edge));
+    }
+    let referenced = edges.into_iter().filter_map(|(_, edge)| edge.referenced.oid());
+    let oids = context.named_roles.take().into_iter().chain(referenced);
     let mut named = BTreeMap::new();
     for oid in BTreeSet::from_iter(oids.filter(|oid| FIRST_USER_OID <= *oid)) {
         context.tick(1).await;

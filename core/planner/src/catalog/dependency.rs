@@ -270,23 +270,26 @@ impl Catalog {
         all
     }
 
-    /// Returns the OIDs of the objects that the uncommitted rows name, unless they have named them in `before` already.
-    pub fn newly_named(&self, before: &Self) -> Vec<u32> {
+    /// Whether the index has a dependency in a database.
+    pub fn has_dependency(&self, database: u32, edge: &Dependency) -> bool {
+        self.graph.by_referenced.get(&DependencyGraph::key(database, edge)).is_some()
+    }
+
+    /// Returns the dependencies on named objects in the uncommitted rows, each with its database.
+    /// Those that an uncommitted row of `before` has are left out.
+    pub fn named_since(&self, before: &Self) -> Vec<(u32, &Dependency)> {
         let mut named = Vec::new();
         for row in &self.source.uncommitted {
             let Some((database, edges)) = self.graph.by_row.get(row) else { continue };
-            if before.graph.by_row.get(row).is_some_and(|(_, old)| old == edges) {
+            let was_written = before.source.uncommitted.binary_search(row).is_ok();
+            if was_written && before.graph.by_row.get(row).is_some_and(|(_, old)| old == edges) {
                 continue;
             }
             let is_new = |edge: &&Dependency| {
                 (matches!(edge.referenced, Referenced::Named(_)) || edge.is_on_array())
-                    && before
-                        .graph
-                        .by_referenced
-                        .get(&DependencyGraph::key(*database, edge))
-                        .is_none()
+                    && !(was_written && before.has_dependency(*database, edge))
             };
-            named.extend(edges.iter().filter(is_new).filter_map(|edge| edge.referenced.oid()));
+            named.extend(edges.iter().filter(is_new).map(|edge| (*database, edge)));
         }
         named
     }

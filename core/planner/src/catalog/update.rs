@@ -50,7 +50,7 @@ pub struct CatalogRows {
     /// When they were read.
     pub at: Timestamp,
     pub rows: SharedMap<RowId, Bytes>,
-    /// Those that the reading transaction had written itself.
+    /// Those that the reading transaction had written itself, in ascending order.
     pub uncommitted: Vec<RowId>,
     /// Each row with each OID on which its decoded form depends.
     users: SharedMap<(u32, RowId), ()>,

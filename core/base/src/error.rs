@@ -251,7 +251,7 @@ pub enum ErrorCause {
 
 /// The wait of one transaction for a lock of another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub struct Wait {
+pub struct WaitEdge {
     /// The transaction that waits.
     pub waiter: TxnId,
     /// The transaction that holds the lock.
@@ -260,11 +260,11 @@ pub struct Wait {
 
 /// The waits of a deadlock. The blocker of each is the waiter of the next.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub struct WaitCycle(pub Vec<Wait>);
+pub struct WaitCycle(pub Vec<WaitEdge>);
 
 impl fmt::Display for WaitCycle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, Wait { waiter, blocker }) in self.0.iter().enumerate() {
+        for (at, WaitEdge { waiter, blocker }) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { "; " };
             write!(f, "{separator}{waiter} waits for {blocker}")?;
         }

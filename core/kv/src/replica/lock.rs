@@ -25,7 +25,7 @@ use super::request::{LockMode, LockToken, TxnRef};
 use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
-use shardforge_base::error::{Wait, WaitCycle};
+use shardforge_base::error::{WaitCycle, WaitEdge};
 use shardforge_base::id::{Incarnation, NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
@@ -488,7 +488,8 @@ impl LockTable {
             .map(|(_, _, txn)| txn);
         let Some(victim) = victim else { return };
         let pairs = cycle.iter().zip(cycle.iter().cycle().skip(1));
-        let waits = WaitCycle(pairs.map(|(&waiter, &blocker)| Wait { waiter, blocker }).collect());
+        let waits =
+            WaitCycle(pairs.map(|(&waiter, &blocker)| WaitEdge { waiter, blocker }).collect());
         let notified = match self.elsewhere.remove(&victim) {
             Some(_) => false, // reported with its next request
             None => self.stop_waiting(victim).is_none_or(|sender| {

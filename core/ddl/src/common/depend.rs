@@ -268,11 +268,11 @@ impl<'a> Search<'a> {
 
 /// Returns the name of a constraint or trigger.
 fn part_name(table: &TableDescriptor, oid: u32) -> Option<&str> {
-    let all = (table.checks.iter().map(|check| (check.oid, &check.name)))
+    let mut all = (table.checks.iter().map(|check| (check.oid, &check.name)))
         .chain(table.indexes.iter().map(|index| (index.oid, &index.name)))
         .chain(table.foreign_keys.iter().map(|key| (key.oid, &key.name)))
         .chain(table.triggers.iter().map(|trigger| (trigger.oid, &trigger.name)));
-    all.into_iter().find(|(part, _)| *part == oid).map(|(_, name)| name.as_str())
+    all.find(|(part, _)| *part == oid).map(|(_, name)| name.as_str())
 }
 
 /// Returns what PostgreSQL calls an object in messages.

@@ -344,7 +344,7 @@ fn a_dependency_that_is_added_again_after_a_wait_excludes_a_drop() {
     world.query(&second, "begin");
     send_waiting(&mut world, &second, "alter table t alter a set default f()");
     world.query(&first, "commit");
-    assert_eq!(new_replies(&mut world, &second), "ALTER TABLE\n");
+    assert_eq!(new_replies(&mut world, &second), "ALTER TABLE\n-- InTransaction\n");
 
     send_waiting(&mut world, &first, "drop function f");
     world.query(&second, "commit");

@@ -44,7 +44,7 @@ pub enum DependencyKind {
     Partition = b'S',
 }
 
-/// The object on which another one depends, as a descriptor knows it.
+/// The object on which another one depends, as a descriptor names it.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Referenced {
     /// A user-defined object that a definition names. [`Catalog::address`] finds its kind.

@@ -47,6 +47,19 @@ fn update(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::write(path, content)
 }
 
+/// Removes the files of the last copy that are not among `names`, which are sorted. A stale module could break the build.
+fn remove_stale(names: &[String], folder: &Path) -> io::Result<()> {
+    let list = folder.join("files.txt");
+    let earlier = fs::read_to_string(&list).unwrap_or_default();
+    for name in earlier.lines() {
+        let path = folder.join(name);
+        if names.binary_search_by(|kept| kept.as_str().cmp(name)).is_err() && path.is_file() {
+            fs::remove_file(path)?;
+        }
+    }
+    update(&list, names.join("\n").as_bytes())
+}
+
 /// Returns `source` with texts inserted at byte offsets. Texts with the same offset keep their order.
 fn insert(source: &str, mut insertions: Vec<(usize, String)>) -> String {
     insertions.sort_by_key(|(offset, _)| *offset);
@@ -111,11 +124,14 @@ fn copy() -> Fallible<()> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let mut names: Vec<String> = io::stdin().lines().collect::<Result<_, _>>()?;
     names.retain(|name| Path::new(name).is_file());
-    match &arguments[..] {
-        [kind, folder] if kind == "probes" => copy_with_probes(&names, Path::new(folder)),
-        [kind, folder] if kind == "bugs" => copy_with_bugs(&names, Path::new(folder)),
-        _ => Err("name `probes` or `bugs`, and the folder for the copy".into()),
-    }
+    names.sort();
+    let (has_probes, folder) = match &arguments[..] {
+        [kind, folder] if kind == "probes" => (true, Path::new(folder)),
+        [kind, folder] if kind == "bugs" => (false, Path::new(folder)),
+        _ => return Err("name `probes` or `bugs`, and the folder for the copy".into()),
+    };
+    remove_stale(&names, folder)?;
+    if has_probes { copy_with_probes(&names, folder) } else { copy_with_bugs(&names, folder) }
 }
 
 fn main() -> ExitCode {

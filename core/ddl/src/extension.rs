@@ -5,7 +5,7 @@
 use crate::common::defined::{self, Definable};
 use crate::common::{comment, comment_rows, depend, lock, names, object_locks};
 use crate::routine::trigger;
-use crate::security::permit;
+use crate::security::authorizer;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
@@ -266,5 +266,5 @@ fn owned(
         },
         _ => return Err(SqlError::unsupported("DEPENDS ON EXTENSION for this object")), // not parsed
     };
-    permit::authorize_comment(context, catalog, object, oid).map(|()| oid)
+    authorizer::authorize_comment(context, catalog, object, oid).map(|()| oid)
 }

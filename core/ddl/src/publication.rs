@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::common::{definition, lock, names};
-use crate::security::permit;
+use crate::security::authorizer;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
@@ -96,7 +96,7 @@ pub(crate) fn authorize(
             );
         }
         if let PublicationAction::Owner(to) = action {
-            permit::authorize_owner(context, catalog, to)?;
+            authorizer::authorize_owner(context, catalog, to)?;
             is_broad |= publication.has_all_tables || !publication.schemas.is_empty();
         }
     }
@@ -337,7 +337,7 @@ async fn listed_tables(
     let find = |catalog: &Catalog| {
         let found = names::find(context, catalog, &listed.name)?
             .ok_or_else(|| names::undefined(&listed.name))?;
-        permit::authorize_schema(context, catalog, found.schema(), privilege::USAGE)?;
+        authorizer::authorize_schema(context, catalog, found.schema(), privilege::USAGE)?;
         let table = catalog.table_by_oid(found.oid()).ok_or_else(|| refusal(found.name()))?;
         let all = if listed.only || table.has_parts() {
             vec![table]

@@ -1,7 +1,7 @@
 //! DROP for the kinds of objects that users cannot create. Such an object is missing or built in.
 
 use crate::common::names;
-use crate::security::permit;
+use crate::security::authorizer;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{DropAbsent, ObjectName};
@@ -49,7 +49,7 @@ async fn missing(
         kind => (kind, None),
     };
     for schema in dropped.within.iter().chain([name]).filter_map(ObjectName::schema) {
-        permit::authorize_schema(context, catalog, &schema.text, privilege::USAGE)?;
+        authorizer::authorize_schema(context, catalog, &schema.text, privilege::USAGE)?;
     }
     let relation = names::find(context, catalog, name)?;
     let what = format!("{} \"{name}\"", kind.to_lowercase());

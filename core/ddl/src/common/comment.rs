@@ -3,7 +3,7 @@
 use crate::common::comment_rows::{checks_of, set};
 use crate::common::{defined, names};
 use crate::routine::trigger;
-use crate::security::{permit, policy};
+use crate::security::{authorizer, policy};
 use crate::table::statistics;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
@@ -66,7 +66,7 @@ pub(crate) fn locate(
             (class::CONSTRAINT, found.1, 0)
         }
     };
-    permit::authorize_comment(context, catalog, target, object)?;
+    authorizer::authorize_comment(context, catalog, target, object)?;
     Ok((class, object, part))
 }
 

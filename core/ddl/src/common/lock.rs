@@ -15,7 +15,7 @@
 use std::rc::Rc;
 
 use crate::common::names;
-use crate::security::permit;
+use crate::security::authorizer;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -193,7 +193,7 @@ pub async fn used_table(
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let find = |catalog: &Catalog| {
         let table = names::table(context, catalog, name)?;
-        permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+        authorizer::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
         context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
         context.check_session(catalog, table.oid).map(|_| Some(table))
     };

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::common::lock;
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::types::row_type;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege;
@@ -50,7 +50,7 @@ pub(crate) fn schema_for_new(
         let found =
             path.find(|schema| !is_temporary(schema) && catalog.has_schema(database, schema));
         found
-            .map(|schema| permit::authorize_schema(context, catalog, schema, privilege::CREATE))
+            .map(|schema| authorizer::authorize_schema(context, catalog, schema, privilege::CREATE))
             .transpose()?;
         return found.cloned().ok_or_else(|| {
             let message = "no schema has been selected to create in";
@@ -65,7 +65,7 @@ pub(crate) fn schema_for_new(
     if !catalog.has_schema(context.facts.database.oid, &schema.text) {
         return Err(no_schema(&schema.text).at(schema.position));
     }
-    permit::authorize_schema(context, catalog, &schema.text, privilege::CREATE)?;
+    authorizer::authorize_schema(context, catalog, &schema.text, privilege::CREATE)?;
     Ok(schema.text.clone())
 }
 
@@ -85,9 +85,12 @@ pub(crate) async fn hold_schema(context: &ExecContext, schema: &str) -> Result<(
     rows::share(&open.txn, SystemTable::Schemas, key, context.facts.wait).await?;
     open.renew_catalog(&context.services).await?;
     match open.catalog().await?.has_schema(database, schema) {
-        true => {
-            permit::authorize_schema(context, &*open.catalog().await?, schema, privilege::CREATE)
-        }
+        true => authorizer::authorize_schema(
+            context,
+            &*open.catalog().await?,
+            schema,
+            privilege::CREATE,
+        ),
         false => Err(no_schema(schema)),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::common::defined;
 use crate::routine::routine_rules::invalid;
 use crate::routine::{create_routine, function};
-use crate::security::permit;
+use crate::security::authorizer;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
@@ -130,7 +130,7 @@ impl Parts<'_> {
             ));
         };
         if let Some(routine) = catalog.routine(found) {
-            permit::authorize_schema(self.context, catalog, &routine.schema, privilege::USAGE)?;
+            authorizer::authorize_schema(self.context, catalog, &routine.schema, privilege::USAGE)?;
             self.context.authorize(catalog, Operation::Whole(privilege::EXECUTE), found)?;
         }
         let (_, returns) = bind_function(found, &samples, &self.facts)?;

@@ -5,7 +5,7 @@
 
 use crate::common::{defined, names};
 use crate::publication;
-use crate::security::permit::{Permit, Permitted};
+use crate::security::authorizer::{Authorizer, Permitted};
 use crate::table::lock_table;
 use shardforge_base::auth::privilege;
 use shardforge_parser::ast::{
@@ -23,10 +23,10 @@ pub(crate) fn authorize(
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Permitted {
-    Permit { context, catalog }.statement(statement)
+    Authorizer { context, catalog }.statement(statement)
 }
 
-impl Permit<'_> {
+impl Authorizer<'_> {
     fn statement(&self, statement: &Statement) -> Permitted {
         match statement {
             Statement::CreateTable(create) if create.partition_of.is_some() => {

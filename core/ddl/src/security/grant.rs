@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::{comment_rows, names};
 use crate::routine::function;
-use crate::security::permit;
+use crate::security::authorizer;
 use shardforge_base::auth::privilege::{self, AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
@@ -488,8 +488,10 @@ fn relation(
         Some(Relation::Table(_) | Relation::View(_)) if kind == SecuredKind::Sequence => {
             Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")))
         }
-        Some(found) => permit::authorize_schema(context, catalog, found.schema(), privilege::USAGE)
-            .map(|()| found.oid()),
+        Some(found) => {
+            authorizer::authorize_schema(context, catalog, found.schema(), privilege::USAGE)
+                .map(|()| found.oid())
+        }
     }
 }
 

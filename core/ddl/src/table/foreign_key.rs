@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::common::{lock, names};
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::table::backfill::Rows;
 use crate::table::{check, new_version};
 use crate::types::collation;
@@ -78,7 +78,7 @@ pub(crate) async fn add(
     let key = describe(table, parent, oid, name, columns, clause, &catalog)?;
     check_columns(table, parent, &key)?;
     collation::check_reference(parent, &key, &catalog)?;
-    permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
+    authorizer::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         raise_versions(key.table, table.oid, context).await?;
     }

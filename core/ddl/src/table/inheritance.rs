@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::common::{lock, names};
 use crate::routine::trigger_rules;
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::table::{foreign_key, partition_rules};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -45,7 +45,7 @@ pub(crate) async fn link(
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let find = |catalog: &Catalog| {
         let parent = names::table(context, catalog, name).map_err(SqlError::without_position)?;
-        permit::authorize_schema(context, catalog, &parent.schema, privilege::USAGE)?;
+        authorizer::authorize_schema(context, catalog, &parent.schema, privilege::USAGE)?;
         context.authorize(catalog, Operation::Own, parent.oid).map(|()| Some(parent))
     };
     let parent = lock::bind(context, find).await?.ok_or_else(|| names::undefined(name))?.value;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::common::{definition, lock, names};
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::table::change::TableChange;
 use crate::table::storage_options;
 use shardforge_base::auth::privilege;
@@ -37,7 +37,12 @@ pub(crate) async fn run(
             };
             match (&found, &statement.action) {
                 (Some(table), StatisticsAction::Create(..)) => {
-                    permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+                    authorizer::authorize_schema(
+                        context,
+                        catalog,
+                        &table.schema,
+                        privilege::USAGE,
+                    )?;
                     context.authorize(catalog, Operation::Own, table.oid)?;
                 }
                 (Some(_), _) => owned(name, catalog, context).map(drop)?,
@@ -87,7 +92,7 @@ pub(crate) fn owned(
             format!("statistics object \"{name}\" does not exist"),
         ));
     };
-    permit::authorize_schema(
+    authorizer::authorize_schema(
         context,
         catalog,
         &statistics.schema_in(table, catalog),
@@ -201,7 +206,7 @@ async fn apply(
             table.tuning.statistics[at].name.clone_from(&to.text);
         }
         (StatisticsAction::Change(ObjectChange::Owner(to)), Some(at)) => {
-            permit::authorize_owner(context, &catalog, to)?;
+            authorizer::authorize_owner(context, &catalog, to)?;
             // No owner is stored if it is the owner of the table.
             table.tuning.statistics[at].owner =
                 Some(names::role(context, &catalog, to)?.oid).filter(|owner| *owner != table.owner);

@@ -4,7 +4,7 @@
 
 use crate::common::{lock, names};
 use crate::index::index_job;
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::table::new_version;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::SqlError;
@@ -55,7 +55,7 @@ pub async fn record(
                 && object(table).is_some()
         });
         let Some(table) = table else { return Ok(None) };
-        permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)
+        authorizer::authorize_schema(context, catalog, &table.schema, privilege::USAGE)
             .map(|()| Some(table))
     };
     let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(None) };

@@ -3,7 +3,7 @@
 use crate::common::{names, temporary};
 use crate::index::keys;
 use crate::routine::function;
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::types::enumeration;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::auth::privilege;
@@ -202,7 +202,7 @@ fn difference(
         return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{shown} does not exist")));
     };
     if let Some(routine) = facts.catalog.routine(oid) {
-        permit::authorize_schema(context, &facts.catalog, &routine.schema, privilege::USAGE)?;
+        authorizer::authorize_schema(context, &facts.catalog, &routine.schema, privilege::USAGE)?;
         context.authorize(&facts.catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     }
     let problem = match bind_function(oid, &types, facts)? {

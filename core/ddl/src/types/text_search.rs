@@ -2,7 +2,7 @@
 
 use crate::common::defined::{self, Definable};
 use crate::common::{depend, lock, names, object_locks};
-use crate::security::permit;
+use crate::security::authorizer;
 use crate::types::collation::value;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -37,7 +37,7 @@ fn named(ty: u32, name: &ObjectName, context: &ExecContext) -> Result<u32, SqlEr
     let catalog = context.catalog()?;
     let oid = scope(context, &catalog).search_object(ty, name)?;
     if let Some(object) = catalog.summary(oid) {
-        permit::authorize_schema(context, &catalog, object.schema, privilege::USAGE)?;
+        authorizer::authorize_schema(context, &catalog, object.schema, privilege::USAGE)?;
     }
     Ok(oid)
 }

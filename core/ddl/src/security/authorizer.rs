@@ -14,14 +14,15 @@ use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::execution::ExecContext;
 
-pub(crate) struct Permit<'a> {
+/// Checks the current role against one snapshot of the catalog.
+pub(crate) struct Authorizer<'a> {
     pub(crate) context: &'a ExecContext,
     pub(crate) catalog: &'a Catalog,
 }
 
 pub(crate) type Permitted = Result<(), SqlError>;
 
-impl Permit<'_> {
+impl Authorizer<'_> {
     pub(crate) fn authority(&self) -> Authority<'_> {
         self.context.authority(self.catalog)
     }
@@ -192,7 +193,7 @@ pub(crate) fn authorize_schema(
 
 /// Authorizes a role as the new owner of an object.
 pub(crate) fn authorize_owner(context: &ExecContext, catalog: &Catalog, role: &Name) -> Permitted {
-    Permit { context, catalog }.member(role)
+    Authorizer { context, catalog }.member(role)
 }
 
 /// Authorizes a new foreign key of a table.
@@ -222,7 +223,7 @@ pub(crate) fn authorize_comment(
     target: &CommentTarget,
     oid: u32,
 ) -> Permitted {
-    let permit = Permit { context, catalog };
+    let permit = Authorizer { context, catalog };
     match target {
         CommentTarget::Object(kind, name) => permit.own_object(*kind, name),
         CommentTarget::DomainConstraint(_, name) => permit.own_object(ObjectKind::Domain, name),

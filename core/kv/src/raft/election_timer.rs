@@ -1,6 +1,6 @@
 //! Decides when openraft may start an election by itself.
 //!
-//! openraft knows neither the vote gate nor quiet leaders, and it does not see the appends that a replica refuses during an
+//! openraft has neither the vote gate nor quiet leaders, and it does not see the appends that a replica refuses during an
 //! installation. So its elections are off until the leader has been silent for its lease and the shortest election timeout.
 //! openraft then adds its random part of the timeout. A group whose elections are off has no timer in openraft.
 

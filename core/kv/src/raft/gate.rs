@@ -11,7 +11,7 @@
 //!
 //! # Source
 //!
-//! Ongaro 2014, section 6.4.1. The rule for restarts is our own: openraft's lease is zero after a start.
+//! Ongaro 2014, section 6.4.1. The rule for restarts is our own. After a start, openraft keeps only the lease of its new configuration.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -90,7 +90,7 @@ impl Proposer {
         highest.map_or(0, |((_, version), _)| *version)
     }
 
-    /// Forgets one proposal of a fence, whose outcome is known.
+    /// Removes one proposal of a fence, whose outcome is known.
     fn end_fence(&mut self, fence: (TableId, u32)) {
         if let Entry::Occupied(mut proposals) = self.fences.entry(fence) {
             *proposals.get_mut() -= 1;

@@ -63,10 +63,24 @@ def answer(node, query, database="hostile"):
     return node.sql(f"set search_path = pg_catalog; {query}", database).removeprefix("SET\n")
 
 
+def reached(node, database="hostile"):
+    """Returns the places in which m.report has run since the last call."""
+    used = "select sequencename from pg_sequences where schemaname = 'm' and last_value is not null offset 0"
+    places = answer(node, f"select array(select * from ({used}) used where setval(format('m.%I', sequencename), 1, false) = 1)", database)
+    return set(re.findall(r"\w+", places))
+
+
 def shell(node, _):
     line = ["sql", "--url", node.url, "-d", "hostile"]
     assert "an overload ran" in command(*line, "-c", "select quote_ident('a')", code=3)
+    reached(node)
     output = command(*line, *(f"-c\\{name}" for name in LISTS))
+    assert reached(node) == set(), "a list has run code of m"
+    # A statement of the user is confined on request, as in psql.
+    report = ["-c", "select m.report('view', 1)"]
+    assert "view ran as postgres" in command(*line, *report, code=3)
+    command(*line, "-c", "set shardforge.confine_code = on", *report)
+    assert reached(node) == {"view"}
     assert all(part in output for part in ["Superuser", "private", "Triggers:", "Referenced by:"]), output
     terminal, inner = pty.openpty()
     with subprocess.Popen([BIN, *line], stdin=inner, stdout=inner, stderr=inner, start_new_session=True, env=os.environ | {"TERM": "xterm"}) as process:
@@ -91,6 +105,9 @@ def console(_, folder):
         await explain("SELECT m.report('view', 1) FROM m.shown", "hostile");
         await explain("SELECT m.report('view', 1) FROM m.guarded", "hostile", "m");
         await get("schema?database=hostile");
+        // m.report fails unless it runs as m.
+        const [{{ n }}] = await select("SELECT m.report('view', 7) AS n FROM m.shown", [], "hostile");
+        if (Number(n) !== 7) throw new Error("m.report has not run");
         console.log(JSON.stringify(await select("SELECT quote_ident(relname) AS name FROM pg_class WHERE relkind = 'm'", [], "hostile")));"""
     assert json.loads(command("--no-warnings", "--input-type=module", "-e", script, program="node")) == [{"name": "stored"}]
 
@@ -115,9 +132,11 @@ def access(node, name, database="hostile"):
 
 
 def table(node, folder):
+    reached(node)
     for schema in ["m", "closed"]:
         restore(node, folder, "--table", f"{schema}.t", "--as", "restored")
         assert answer(node, f"select id from {schema}.restored") == "1"
+    assert {"check", "domain_check", "generated"} <= (places := reached(node)), places
     assert access(node, "closed.restored") == access(node, "closed.t")
 
 

@@ -3,7 +3,8 @@
 //! The largest arguments would take too long for all calls. So each call first gets small ones. If its memory grows
 //! fast enough to pass the budget with the largest ones, it is repeated with larger ones.
 //!
-//! Functions that need a session, a window, or arguments from the binder are left to the fuzz target `sql_statements`.
+//! `sql/memory.rs` calls the functions that need a session or a window. Those that need arguments from the binder are left to
+//! the fuzz target `sql_statements`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

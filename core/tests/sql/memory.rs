@@ -1,6 +1,11 @@
 //! Compares the memory of statements, and of what they leave behind, with the count of the allocator.
 
+use std::collections::BTreeSet;
+
 use shardforge_core::base::{budget, limit};
+use shardforge_core::value::functions::{self, Implementation};
+use shardforge_core::value::types::DataType;
+use shardforge_core::value::types::type_table::oid;
 
 use crate::harness::{Client, World};
 
@@ -49,6 +54,63 @@ fn a_value_that_expands_is_refused_before_its_memory_is_taken() {
         assert!(replies.contains("ERROR 54000"), "{sql}: {replies:.200}");
         assert!(peak < limit::QUERY_MEMORY_MAX as u64, "{sql}: {peak}");
     }
+}
+
+/// Returns an argument of a type that takes far less memory than its text, its parsed form or what it asks for.
+fn expanding_argument(ty: u32, choice: usize) -> String {
+    const NUMBERS: &str = "array_fill(1e131071, array[4000])";
+    let texts = [
+        "repeat('a.', 2000000)",
+        "repeat(chr(1), 4000000)",
+        "'select array_fill(1e131071, array[4000])'",
+    ];
+    let text = texts[choice];
+    match (ty, DataType::from_oid(ty, -1)) {
+        (oid::ANY | oid::ANYELEMENT | oid::ANYARRAY, _) => NUMBERS.to_owned(),
+        (oid::RECORD, _) => format!("row({NUMBERS})"),
+        (oid::TEXT_ARRAY, _) => format!("array[{text}]"),
+        (_, Some(DataType::Bool)) => "true".to_owned(),
+        (_, Some(ty @ (DataType::Int4 | DataType::Int8))) => format!("2147483647::{ty}"),
+        (_, Some(DataType::Bytea)) => format!("convert_to({text}, 'utf8')"),
+        (_, Some(ty)) if ty.is_string() => format!("{text}::{ty}"),
+        (_, Some(ty)) if ty.names_objects() || ty == DataType::Oid => format!("7::oid::{ty}"),
+        (_, Some(ty)) => format!("null::{ty}"),
+        (_, None) => "null".to_owned(),
+    }
+}
+
+/// The test `functions` calls all others without a statement.
+#[test]
+fn no_function_of_a_session_or_a_window_takes_more_memory_than_the_budget() {
+    use Implementation::{Session, SessionSet, Window};
+    let (mut world, client) = start();
+    run(&mut world, &client, "select lo_create(7); select lo_put(7, 2000000000, 'a')");
+    let mut called = 0;
+    for function in functions::all().iter().filter(|function| !function.internal) {
+        let over = match function.implementation {
+            Session | SessionSet => "",
+            Window(_) => "over ()",
+            _ => continue,
+        };
+        let calls = BTreeSet::from_iter((0..3).map(|choice| {
+            let args = function.args.iter().map(|ty| expanding_argument(*ty, choice));
+            format!(
+                "select \"{}\"({}) {over} is null",
+                function.name,
+                Vec::from_iter(args).join(", ")
+            )
+        }));
+        for sql in calls {
+            let mut replies = String::new();
+            let peak =
+                allocation_counter::measure(|| replies = world.query(&client, &sql)).bytes_max;
+            assert!(peak < limit::QUERY_MEMORY_MAX as u64, "{sql}: {peak}");
+            assert!(!replies.contains("ERROR XX"), "{sql}: {replies:.200}");
+            called +=
+                usize::from(!replies.contains("ERROR 42883") && !replies.contains("ERROR 42601"));
+        }
+    }
+    assert!(300 < called, "only {called} statements have found their function");
 }
 
 #[test]

@@ -75,7 +75,7 @@ impl RunningNode {
             let other = "or name another one with --data DIR or --url URL";
             match data.exists() {
                 true => format!(
-                    "no node is running in {name}: start it again, such as with `shardforge start --single-node --data {name}`, {other}"
+                    "no node is running in {name}: wait if it is starting, start it again with its usual command, {other}"
                 ),
                 false => format!(
                     "no node is running in {name}, which does not exist: start a new one with `shardforge start --single-node --data {name}`, {other}"

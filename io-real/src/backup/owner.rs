@@ -74,7 +74,7 @@ impl Target {
     /// Fails if the target belongs to another cluster, or if this command has begun with another one.
     pub(super) async fn check_owner(&self, cluster: i64) -> Fallible<()> {
         match self.owner().await?.into_iter().chain(self.cluster).find(|owner| *owner != cluster) {
-            Some(owner) => Err(format!("the target belongs to cluster {owner}, and this is cluster {cluster}: choose another target, or use --take-over {owner}").into()),
+            Some(owner) => Err(format!("the target belongs to cluster {owner}, and this is cluster {cluster}: choose another target. If cluster {owner} is gone, make a full backup with --take-over {owner}").into()),
             None => Ok(()),
         }
     }
@@ -123,7 +123,9 @@ impl Target {
 
         // Verify the remaining full backup before anything is removed.
         if !old.is_empty() {
-            self.verify(&[base]).await?;
+            self.verify(&[base]).await.map_err(|error| {
+                format!("the new backup is complete, but --keep removes nothing, because the oldest backup that must remain cannot be verified: {error}")
+            })?;
         }
         for folder in old {
             self.remove(&folder).await?;

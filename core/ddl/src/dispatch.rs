@@ -33,6 +33,7 @@ pub async fn run(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
     {
         return Box::pin(perform(statement, context)).await;
     }
+    context.require_role()?;
     context
         .audited(
             statement.properties().tag,
@@ -49,6 +50,7 @@ pub fn run_planned<'a>(
 ) -> Pending<'a, String> {
     let tag = statement.properties().tag;
     let work = async move {
+        context.require_role()?;
         context.open.check_writable(tag)?;
         context.open.txn.begin_definitions(SystemTable::definitions).await?;
         let count = match statement {

@@ -39,6 +39,7 @@ pub async fn create_from(
     planned: &Rc<Planned>,
     context: &Rc<ExecContext>,
 ) -> Result<Option<u64>, SqlError> {
+    context.require_role()?;
     context.note_definition(&context.open.catalog().await?, false);
     let fields = planned.fields.as_deref().unwrap_or_default();
     let Some(oid) = table(create, fields, sources(planned), context).await? else {

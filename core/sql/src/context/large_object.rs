@@ -151,6 +151,7 @@ async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>,
 
 /// Creates an empty object for the current role. With `oid` 0, it chooses an unused OID. Fails with 23505 if a given OID is in use.
 pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjectId, SqlError> {
+    context.require_role()?;
     let txn = &context.open.txn;
     let services = &context.services;
     let owner = context.facts.user.oid;

@@ -25,6 +25,16 @@ impl ExecContext {
             && !self.is_trusted(catalog, owner)
     }
 
+    /// Fails with 42501 in code that has only the rights of PUBLIC. PUBLIC can own nothing, and its OID also stands for all roles.
+    pub fn require_role(&self) -> Result<(), SqlError> {
+        if self.facts.user.oid != privilege::EVERY_ROLE {
+            return Ok(());
+        }
+        let hint =
+            "The statement contains code of several roles, and has only the rights of PUBLIC.";
+        Err(self.denied("permission denied to define an object without a role").hint(hint))
+    }
+
     fn is_trusted(&self, catalog: &Catalog, role: u32) -> bool {
         Authority { role, ..self.authority(catalog) }.is_superuser()
     }

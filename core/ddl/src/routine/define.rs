@@ -28,6 +28,7 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::cast;
+use shardforge_value::functions::{self, FunctionId, Volatility};
 use shardforge_value::types::enums::EnumType;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, cast_context};
@@ -138,6 +139,22 @@ impl Parts<'_> {
         let mut generic =
             generic.into_iter().filter_map(|type_oid| DataType::from_oid(type_oid, -1));
         Ok(Some((found, generic.find(|ty| sample(ty) == returns).unwrap_or(returns))))
+    }
+
+    /// Fails with 42501 if an ordinary role puts a volatile built-in function into an operator or a cast. Such a call has no
+    /// owner, so it would act with the rights of a confined superuser whose statement does not name it.
+    fn authorize_implicit_call(&self, function: Option<u32>) -> Result<(), SqlError> {
+        let built_in = function.and_then(|oid| functions::by_id(FunctionId(oid)));
+        match built_in.filter(|function| function.volatility == Volatility::Volatile) {
+            Some(function) if !self.context.authority(&self.facts.catalog).is_superuser() => {
+                let message = format!(
+                    "must be superuser to use the volatile function {} in an operator or cast",
+                    function.name
+                );
+                Err(self.context.denied(message).hint("Call it from a function of your own."))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns an attribute as a value of a type.
@@ -367,6 +384,7 @@ impl Parts<'_> {
         let (function, returns) = self
             .function("function", &self.inputs)?
             .ok_or_else(|| invalid("operator function must be specified"))?;
+        self.authorize_implicit_call(Some(function))?;
         let estimator = |key: &str| estimator(key, names.get(key), &returns);
         let hints = OperatorHints {
             related: ["commutator", "negator"]
@@ -488,6 +506,7 @@ impl Parts<'_> {
 
         // The function must return the target type.
         let (function, returns) = self.function("function", &types)?.unzip();
+        self.authorize_implicit_call(function)?;
         if returns.is_some_and(|ty| !is_same(&ty, to)) {
             return refused(
                 "return data type of cast function must match or be binary-coercible to target data type",

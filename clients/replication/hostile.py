@@ -165,7 +165,9 @@ def migration(node, _):
         run("create role m login", "postgres")
         fill(run, "moved", PLACES, f"set role m; {overloads(node)}")
         command("-h", "127.0.0.1", "-p", port, "-U", "m", "-c", f"set search_path = pg_catalog; {ROWS}", "moved", program="psql")
-        command("migrate", f"postgresql://postgres@127.0.0.1:{port}/moved", "--url", node.url, "--cutover")
+        migrate = ["migrate", f"postgresql://postgres@127.0.0.1:{port}/moved", "--url", node.url]
+        assert "m.t has an index or a key with code of another role" in command(*migrate, code=3)
+        command(*migrate, "--cutover", "--skip-unsupported")
     check_copy(node, "moved")
 
 

@@ -25,6 +25,15 @@ const IS_NARROW: &str = "coalesce(to_jsonb(m) ->> 'set_option' = 'false', false)
 /// The condition for a membership in a predefined role that PostgreSQL 15 lacks.
 const IS_NEWER: &str = "pg_get_userbyid(roleid) IN ('pg_create_subscription', 'pg_use_reserved_connections', 'pg_maintain', 'pg_signal_autovacuum_worker')";
 
+/// The tables whose indexes, statistics or partition keys call a function or an operator of an ordinary role. PostgreSQL may
+/// run that code as the role that reads the table.
+const WITH_FOREIGN_CODE: &str = "SELECT coalesce(indrelid, stxrelid, partrelid) FROM pg_depend \
+    LEFT JOIN pg_index ON classid = 'pg_class'::regclass AND indexrelid = objid \
+    LEFT JOIN pg_statistic_ext s ON classid = 'pg_statistic_ext'::regclass AND s.oid = objid \
+    LEFT JOIN pg_partitioned_table ON classid = 'pg_class'::regclass AND partrelid = objid AND objsubid = 0 \
+    WHERE (refclassid, refobjid) IN (SELECT 'pg_proc'::regclass, p.oid FROM pg_proc p JOIN pg_roles r ON r.oid = proowner WHERE NOT rolsuper AND rolname <> current_user \
+        UNION ALL SELECT 'pg_operator'::regclass, o.oid FROM pg_operator o JOIN pg_roles r ON r.oid = oprowner WHERE NOT rolsuper AND rolname <> current_user)";
+
 /// Returns the tables, their columns, the indexes and the sequences, and whether there are large objects.
 pub(super) async fn inventory(client: &Client) -> Fallible<BTreeSet<String>> {
     let relations = format!(
@@ -81,6 +90,8 @@ pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -
             FROM {RELATIONS} AND relkind = 'r' AND (NOT pg_has_role(relowner, 'USAGE') OR row_security_active(c.oid)); \
         SELECT 'unsupported', format('the rows of the unlogged table %s', c.oid::regclass) FROM {RELATIONS} AND relkind = 'r' AND relpersistence = 'u'; \
         SELECT 'unsupported', 'large objects, which PostgreSQL does not replicate' FROM pg_largeobject_metadata LIMIT 1; \
+        SELECT 'unsupported', format('%s has an index or a key with code of another role, which the source may run with the rights of %I: connect as its owner, or skip this if you trust it', \
+            c.oid::regclass, current_user) FROM {RELATIONS} AND c.oid IN ({WITH_FOREIGN_CODE}); \
         SELECT 'note', format('%s is no member of %s in the cluster, where it would get more rights', member::regrole, roleid::regrole) FROM pg_auth_members m WHERE {IS_NARROW}; \
         SELECT 'note', format('%s is no member of %s in the cluster, which lacks that role', member::regrole, roleid::regrole) FROM pg_auth_members WHERE {IS_NEWER}; \
         SELECT 'note', format('%s has no replica identity, and gets REPLICA IDENTITY FULL in the source', c.oid::regclass) FROM {RELATIONS} AND {LACKS_IDENTITY}; \

@@ -113,7 +113,8 @@ pub fn fire<'a>(
             if !trigger.enabled
                 || trigger.kind.0 & (TriggerKind::BEFORE | TriggerKind::ROW | event) != kind
                 || !has_column
-                || trigger.mode() != 'A' && context.is_replica() != (trigger.mode() == 'R')
+                || trigger.mode() != 'A'
+                    && context.is_replica(table.owner) != (trigger.mode() == 'R')
             {
                 continue;
             }

@@ -86,7 +86,7 @@ impl<'a> TableWriter<'a> {
         let tags = tags_of(&access, context);
         let (unsent, bulk) = Default::default();
         let refers = !access.descriptor.foreign_keys.is_empty()
-            && !context.is_replica()
+            && !context.is_replica(access.descriptor.owner)
             && !access.descriptor.skips_references;
         let locked = Vec::new();
         Self {
@@ -485,7 +485,7 @@ impl<'a> TableWriter<'a> {
         self.context.open.count_rows(stored_table.oid, event, 1);
         for table in catalog.ancestors(stored_table).filter(|table| {
             !catalog.references_to(table.oid).is_empty()
-                && !self.context.is_replica()
+                && !self.context.is_replica(stored_table.owner)
                 && !stored_table.skips_references
         }) {
             let is_update = new.is_some();

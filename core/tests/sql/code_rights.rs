@@ -278,6 +278,54 @@ fn a_confined_superuser_writes_with_its_privileges_and_the_rights_of_the_owner()
 }
 
 #[test]
+fn code_with_the_rights_of_public_defines_nothing() {
+    let mut scene = Scene::new();
+    scene.run("create view theirs as select 1; alter view theirs owner to other; set role m; grant usage, create on schema m to public;
+        create function m.run(sql text) returns int language plpgsql as 'begin execute sql; return 1; end';
+        create view m.running as select m.run(current_setting('application_name')); reset role; set shardforge.confine_code = on");
+    for sql in [
+        "alter role current_user set search_path = m",
+        "create table m.new ()",
+        "create table m.new as select 1",
+        "create materialized view m.new as select 1",
+        "select lo_create(0)",
+        "select lo_from_bytea(0, null::text::bytea), lo_creat(-1)",
+    ] {
+        scene.run(&format!("set application_name = '{sql}'"));
+        let replies = scene.value("select * from m.running, theirs");
+        assert!(
+            replies.contains("42501") && replies.contains("without a role"),
+            "{sql}: {replies}"
+        );
+    }
+}
+
+#[test]
+fn an_operator_of_a_role_has_no_volatile_built_in_function() {
+    let mut scene = Scene::new();
+    let create = "create operator m.|| (leftarg = tsquery, rightarg = text, function = ts_rewrite)";
+    scene.run(
+        "set role m; create operator m.|| (leftarg = text, rightarg = int, function = repeat)",
+    );
+    let replies = scene.value(create);
+    assert!(replies.contains("42501"), "{replies}");
+    scene.run(&format!("reset role; {create}"));
+}
+
+#[test]
+fn a_trigger_of_a_subscription_obeys_the_foreign_keys_of_other_roles() {
+    let mut scene = Scene::new();
+    scene.run("create table parent (id int primary key); create table child (id int references parent); grant insert on child to m;
+        set role m; create table m.copied (id int primary key);
+        create function m.pass() returns trigger language plpgsql as 'begin insert into public.child values (new.id); return new; end';
+        create trigger t before insert on m.copied for each row execute function m.pass();
+        alter table m.copied enable always trigger t; reset role");
+    let source = scene.subscribe("create table m.copied (id int primary key)", "");
+    let error = scene.publish(&source, "insert into m.copied values (1)");
+    assert!(error.contains("foreign key"), "{error}");
+}
+
+#[test]
 fn a_stored_expression_cannot_act_through_a_revoked_function() {
     let mut scene = Scene::new();
     scene.run(

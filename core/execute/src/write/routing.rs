@@ -89,7 +89,7 @@ impl TableWriter<'_> {
             routing.tags.entry(part.descriptor.oid).or_insert_with(|| tags_of(&part, self.context)),
         );
         self.refers = !part.descriptor.foreign_keys.is_empty()
-            && !self.context.is_replica()
+            && !self.context.is_replica(part.descriptor.owner)
             && !part.descriptor.skips_references;
         self.access = part;
     }

@@ -456,9 +456,14 @@ impl ExecContext {
 }
 
 impl ExecContext {
-    /// Whether `session_replication_role` disables triggers and foreign keys.
-    pub fn is_replica(&self) -> bool {
-        self.settings.borrow().show("session_replication_role").is_ok_and(|role| role == "replica")
+    /// Whether `session_replication_role` disables the triggers and foreign keys of a table with this owner. The routines
+    /// that a subscription calls have that exemption only for the tables of their role.
+    pub fn is_replica(&self, owner: u32) -> bool {
+        let user = &self.facts.user;
+        let is_called = self.facts.applier.is_some() && self.nesting.call.is_some();
+        let settings = self.settings.borrow();
+        settings.show("session_replication_role").is_ok_and(|role| role == "replica")
+            && (!is_called || user.oid == owner || user.superuser)
     }
 }
 

@@ -145,7 +145,7 @@ impl Transaction {
             let mut shares = state.buffer.shares(&self.source.router.cache().map());
             shares.extend(markers);
             if state.journal.is_some() {
-                self.add_record(state, &mut shares);
+                self.add_commit_record(state, &mut shares);
             }
             if !state.commit_shards.is_empty() {
                 // The intents of the earlier attempt may still be there, so this one needs another timestamp.

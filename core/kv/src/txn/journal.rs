@@ -139,9 +139,10 @@ impl Transaction {
         summary.positions()
     }
 
-    /// Adds the record to the shares of a commit. It joins written rows if there are any, so that it needs no further shard.
+    /// Adds the transaction's row of the change log to its commit. That row joins the written rows of a data shard if there
+    /// are any, so that the commit needs no further shard. The marker of a spilled transaction is no written row.
     #[cold]
-    pub(super) fn add_record(&self, state: &mut State, shares: &mut Vec<Share>) {
+    pub(super) fn add_commit_record(&self, state: &mut State, shares: &mut Vec<Share>) {
         let Some(ChangeJournal { summary, tail, len, .. }) = state.journal.as_deref() else {
             return;
         };
@@ -149,17 +150,17 @@ impl Transaction {
             format::RECORDED_COMMIT,
             &(summary, Bytes::copy_from_slice(&tail.borrow()[..*len])),
         ));
-        let host = shares
+        let share_at = shares
             .iter()
             .position(|share| share.shard != SYSTEM_SHARD && share.writes[0].index_ref != MARKERS);
-        let hash = host.map_or_else(|| summary.chunk_key(0).1, |at| shares[at].writes[0].hash);
-        let host = host.unwrap_or_else(|| {
+        let hash = share_at.map_or_else(|| summary.chunk_key(0).1, |at| shares[at].writes[0].hash);
+        let share_at = share_at.unwrap_or_else(|| {
             let shard = self.source.router.cache().map().route_row(COMMITS, hash);
             shares.push(Share { shard, writes: Vec::new(), tags: Vec::new() });
             shares.len() - 1
         });
         let key = commit_key(summary.database, state.at, hash);
-        shares[host].writes.push(ShardWrite {
+        shares[share_at].writes.push(ShardWrite {
             index_ref: COMMITS,
             hash,
             key,
@@ -167,8 +168,9 @@ impl Transaction {
             is_moved: false,
             expect: Expect::Any,
         });
-        shares[host].tags.push(0);
-        // Only a new grant has a timestamp for each change.
+        // A tag identifies a write in an error. This write has no expectation, so it causes none.
+        shares[share_at].tags.push(0);
+        // The commit must ask for a later timestamp. Only a new grant has one for each change.
         state.locked_floor = state.locked_floor.max(state.at);
     }
 

@@ -283,6 +283,7 @@ impl<'a> Binder<'a> {
         })
     }
 
+    /// Returns the name of a collation for a message, or the empty text without a catalog. `None` is the default collation.
     pub(super) fn collation_name(&self, oid: Option<u32>) -> &'a str {
         self.names.scope().map_or("", |scope| scope.catalog.collation_name(oid))
     }

@@ -190,7 +190,7 @@ impl IndexDescriptor {
         places.map(|at| &self.options.expressions[usize::from(at)].0)
     }
 
-    /// Returns the class of the key at a position. Earlier programs have accepted keys without one.
+    /// Returns the class of the key at a position. Returns `None` if its type has no class for the method.
     pub fn class(&self, table: &TableDescriptor, at: usize) -> Option<&'static OperatorClass> {
         self.class_for(self.options.method_name(), table, at)
     }

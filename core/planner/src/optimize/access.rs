@@ -323,8 +323,8 @@ pub(super) fn paths(
     paths
 }
 
-/// Returns the values to which conditions restrict a partition key.
-pub(super) fn of_partition_key(
+/// Returns the keys or ranges to which conditions restrict a partition key, or [`Access::Full`]. The key is described as an index.
+pub(super) fn partition_key_access(
     table: &TableDescriptor,
     key: &IndexDescriptor,
     conjuncts: &[Expr],

@@ -25,7 +25,7 @@ pub(super) fn scan(
     // Select the partitions that the conditions on the partition key allow.
     let routing = table.routing();
     let mut keys = routing.map_or(Access::Full, |routing| {
-        access::of_partition_key(table, &routing.key, &conjuncts, lowering)
+        access::partition_key_access(table, &routing.key, &conjuncts, lowering)
     });
     let is_empty = conjuncts
         .iter()

@@ -231,7 +231,7 @@ functions!(
     #[sql(281 float48pl(FLOAT4, FLOAT8) -> FLOAT8 as "+", Immutable)]
     #[sql(285 float84pl(FLOAT8, FLOAT4) -> FLOAT8 as "+", Immutable)]
     fn add_f(left: f64, right: f64, function: &FunctionDef) -> Outcome {
-        float(left + right, [left, right], false, function)
+        checked_float(left + right, [left, right], false, function)
     }
 
     #[sql(205 float4mi(FLOAT4, FLOAT4) -> FLOAT4 as "-", Immutable)]
@@ -239,7 +239,7 @@ functions!(
     #[sql(282 float48mi(FLOAT4, FLOAT8) -> FLOAT8 as "-", Immutable)]
     #[sql(286 float84mi(FLOAT8, FLOAT4) -> FLOAT8 as "-", Immutable)]
     fn sub_f(left: f64, right: f64, function: &FunctionDef) -> Outcome {
-        float(left - right, [left, right], false, function)
+        checked_float(left - right, [left, right], false, function)
     }
 
     #[sql(202 float4mul(FLOAT4, FLOAT4) -> FLOAT4 as "*", Immutable)]
@@ -247,7 +247,7 @@ functions!(
     #[sql(279 float48mul(FLOAT4, FLOAT8) -> FLOAT8 as "*", Immutable)]
     #[sql(283 float84mul(FLOAT8, FLOAT4) -> FLOAT8 as "*", Immutable)]
     fn mul_f(left: f64, right: f64, function: &FunctionDef) -> Outcome {
-        float(left * right, [left, right], left != 0.0 && right != 0.0, function)
+        checked_float(left * right, [left, right], left != 0.0 && right != 0.0, function)
     }
 
     #[sql(203 float4div(FLOAT4, FLOAT4) -> FLOAT4 as "/", Immutable)]
@@ -258,7 +258,7 @@ functions!(
         if right == 0.0 && !left.is_nan() {
             return Err(zero());
         }
-        float(left / right, [left, right], left != 0.0 && right.is_finite(), function)
+        checked_float(left / right, [left, right], left != 0.0 && right.is_finite(), function)
     }
 );
 
@@ -297,15 +297,20 @@ fn common_multiple(left: i64, right: i64) -> Option<i64> {
 }
 
 /// Returns a value of the function's type, or PostgreSQL's errors: overflow if it is infinite for finite operands, underflow if it
-/// is zero and `may_underflow` is true.
-fn float(value: f64, operands: [f64; 2], may_underflow: bool, function: &FunctionDef) -> Outcome {
+/// is zero and `is_zero_an_underflow` is true.
+fn checked_float(
+    value: f64,
+    operands: [f64; 2],
+    is_zero_an_underflow: bool,
+    function: &FunctionDef,
+) -> Outcome {
     // A double has more than twice the digits of a `real`, so the second rounding gives the exact result.
     let is_real = function.returns == oid::FLOAT4;
     let value = if is_real { f64::from(value as f32) } else { value };
     if value.is_infinite() && operands.iter().all(|operand| operand.is_finite()) {
         return Err(beyond("value out of range: overflow"));
     }
-    if value == 0.0 && may_underflow {
+    if value == 0.0 && is_zero_an_underflow {
         return Err(beyond("value out of range: underflow"));
     }
     Ok(if is_real { Datum::Float4(value as f32) } else { Datum::Float8(value) })

@@ -116,8 +116,8 @@ impl Pass {
         })
     }
 
-    /// Returns the reads, each with a later write that may have committed, and with its commit.
-    fn decisions(&self) -> impl Iterator<Item = (&Exchange, &Exchange, &Exchange)> {
+    /// Returns a read, a write and its commit, for each read and each later write that may have committed.
+    fn reads_with_later_writes(&self) -> impl Iterator<Item = (&Exchange, &Exchange, &Exchange)> {
         self.exchanges.iter().filter(|read| read.is_read()).flat_map(|read| {
             let later = self.writes().filter(|(write, _)| read.sent < write.sent);
             later.map(move |(write, commit)| (read, write, commit))
@@ -135,7 +135,7 @@ fn lost_update(one: &Pass, other: &Pass, check: &Exchange, is_strict: bool) -> O
     let may_be_checked = |key: &(String, String)| {
         checked.contains(key) || !is_strict && checked.iter().all(|(column, _)| *column != key.0)
     };
-    let (read, write, _) = one.decisions().find(|(read, write, _)| {
+    let (read, write, _) = one.reads_with_later_writes().find(|(read, write, _)| {
         let is_same = |its: &Exchange| (&its.sql, its.result()) == (&read.sql, read.result());
         let overwrites = |(earlier, commit): (&Exchange, &Exchange)| {
             // A read during the commit may have found the change, unless the other client has read the same before.
@@ -164,8 +164,8 @@ fn lost_update(one: &Pass, other: &Pass, check: &Exchange, is_strict: bool) -> O
 }
 
 fn write_skew(one: &Pass, other: &Pass) -> Option<Cause> {
-    let (read, ..) = one.decisions().find(|(read, _, commit)| {
-        other.decisions().any(|(same, _, later)| {
+    let (read, ..) = one.reads_with_later_writes().find(|(read, _, commit)| {
+        other.reads_with_later_writes().any(|(same, _, later)| {
             let overlap = read.sent < later.ended() && same.sent < commit.ended();
             overlap && (&read.sql, read.result()) == (&same.sql, same.result())
         })

@@ -106,6 +106,7 @@ fn aggregated(draw: &mut Drawing<'_>) -> Sentence {
 /// The pairs of columns that joins compare.
 const JOINED: [(usize, usize); 4] = [(R, K), (K, R), (K, K), (A, A)];
 
+/// Compares as `=` does in SQL: NULL equals nothing.
 fn are_equal(one: Number, other: Number) -> bool {
     one.is_some() && one == other
 }

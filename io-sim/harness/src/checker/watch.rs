@@ -145,20 +145,22 @@ mod tests {
             plan.events.push((at, Fault::Flip(ids[1], Duration::from_millis(100))));
         }
         let mut world = World::new(1, &Cluster::of(3), &plan, Trace::default());
-        let mut seen: BTreeMap<(NodeId, ShardId), RaftStatus> = BTreeMap::new();
+        let mut seen: BTreeMap<(NodeId, _, ShardId), RaftStatus> = BTreeMap::new();
         let changes = Rc::new(Cell::new(0));
         let distrusted = Rc::new(Cell::new(false));
         let counted = Rc::clone(&changes);
         let doubted = Rc::clone(&distrusted);
         world.observe(Box::new(move |hosts, id| {
             let Some(node) = hosts[&id].node.as_ref() else { return };
-            let reported = node.raft_changes(|shard| seen.get(&(id, shard)));
+            // The count of changes begins again in each process.
+            let life = hosts[&id].life;
+            let reported = node.raft_changes(|shard| seen.get(&(id, life, shard)));
             let mut changed = node.raft_status();
-            changed.retain(|(shard, status)| seen.get(&(id, *shard)) != Some(status));
+            changed.retain(|(shard, status)| seen.get(&(id, life, *shard)) != Some(status));
             assert_eq!(reported, changed);
             counted.set(counted.get() + reported.len());
             doubted.set(doubted.get() || reported.iter().any(|(_, status)| !status.trusted));
-            seen.extend(reported.into_iter().map(|(shard, status)| ((id, shard), status)));
+            seen.extend(reported.into_iter().map(|(shard, status)| ((id, life, shard), status)));
         }));
         world.init();
         world.schedule(&plan);

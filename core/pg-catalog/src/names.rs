@@ -322,6 +322,10 @@ fn reg_type(context: &ExecContext, name: &str) -> Outcome {
 pub(crate) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>, SqlError> {
     let catalog = context.catalog()?;
     let scope = scope(context, &catalog);
+    // The name is a value, and its tokens would take 70 times its memory.
+    if (64 << 10) < name.len() {
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "type name is too long"));
+    }
     let name = parse_type_name(name)?;
     if name.name.schema().is_some_and(|schema| {
         schema.text != PG_TEMP && !catalog.has_schema(scope.database, &schema.text)

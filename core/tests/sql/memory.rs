@@ -86,6 +86,7 @@ fn no_function_of_a_session_or_a_window_takes_more_memory_than_the_budget() {
     let (mut world, client) = start();
     run(&mut world, &client, "select lo_create(7); select lo_put(7, 2000000000, 'a')");
     let mut called = 0;
+    let mut failures = Vec::new();
     for function in functions::all().iter().filter(|function| !function.internal) {
         let over = match function.implementation {
             Session | SessionSet => "",
@@ -104,12 +105,14 @@ fn no_function_of_a_session_or_a_window_takes_more_memory_than_the_budget() {
             let mut replies = String::new();
             let peak =
                 allocation_counter::measure(|| replies = world.query(&client, &sql)).bytes_max;
-            assert!(peak < limit::QUERY_MEMORY_MAX as u64, "{sql}: {peak}");
-            assert!(!replies.contains("ERROR XX"), "{sql}: {replies:.200}");
+            if limit::QUERY_MEMORY_MAX as u64 <= peak || replies.contains("ERROR XX") {
+                failures.push(format!("{sql}: {peak} bytes, {replies:.200}"));
+            }
             called +=
                 usize::from(!replies.contains("ERROR 42883") && !replies.contains("ERROR 42601"));
         }
     }
+    assert!(failures.is_empty(), "{failures:#?}");
     assert!(300 < called, "only {called} statements have found their function");
 }
 

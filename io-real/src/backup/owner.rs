@@ -74,7 +74,11 @@ impl Target {
     /// Fails if the target belongs to another cluster, or if this command has begun with another one.
     pub(super) async fn check_owner(&self, cluster: i64) -> Fallible<()> {
         match self.owner().await?.into_iter().chain(self.cluster).find(|owner| *owner != cluster) {
-            Some(owner) => Err(format!("the target belongs to cluster {owner}, and this is cluster {cluster}: choose another target. If cluster {owner} is gone, make a full backup with --take-over {owner}").into()),
+            Some(owner) => Err(format!(
+                "the target belongs to cluster {owner}, and this is cluster {cluster}: choose another target. \
+                If cluster {owner} is gone, make a full backup with --take-over {owner}"
+            )
+            .into()),
             None => Ok(()),
         }
     }

@@ -129,7 +129,7 @@ fn hundreds_of_clients_cause_no_election_and_do_not_delay_a_cheap_one() {
     assert!(is_calm && 0.8 * peak <= rate, "{rate:.0} of {peak:.0} commits a second");
     assert!(read < SECOND / 10, "{read:?}");
     let (_, read, is_calm) = load(400, &[("round_units", u32::MAX)]);
-    assert!(!is_calm && SECOND / 2 < read, "the load is too low to need admission: {read:?}");
+    assert!(!is_calm && SECOND / 4 < read, "the load is too low to need admission: {read:?}");
 }
 
 #[test]

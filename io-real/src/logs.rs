@@ -1,8 +1,10 @@
 //! Writes log lines to stderr, as JSON or as text, and to the files of the node.
+//!
+//! A release build omits the calls of `tracing` below the level info. So the server writes its debug lines with `log`.
 
 use std::sync::OnceLock;
 
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
@@ -15,9 +17,10 @@ const QUIET: &str = "sqlparser=off,openraft=error,openraft::raft::raft_inner=off
 
 /// Starts logging. Later calls have no effect.
 ///
-/// `level` is a level such as `info`, or a filter such as `info,openraft=debug`. An invalid value means `info`.
+/// `level` is a level such as `info`, or a filter such as `info,openraft=warn`. An invalid value means `info`.
 pub fn start(level: &str, structured: bool) {
-    let (filter, handle) = reload::Layer::new(filter(level).unwrap_or_default());
+    let targets = filter(level).or_else(|_| filter("info")).unwrap_or_default();
+    let (filter, handle) = reload::Layer::new(targets);
     let _ = FILTER.set(handle);
     let registry = Registry::default().with(filter).with(
         tracing_subscriber::fmt::layer()
@@ -34,23 +37,55 @@ pub fn start(level: &str, structured: bool) {
     };
 }
 
-static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// Parses a level, or a filter such as `info,openraft=debug`.
-pub fn filter(level: &str) -> Result<EnvFilter, String> {
-    if level.contains([',', '=']) {
-        if level.contains("sqlparser") {
-            return Err("the log of sqlparser would contain statements".into());
-        }
-        return EnvFilter::try_new(format!("{QUIET},{level}")).map_err(|error| error.to_string());
+/// Parses a level, or a filter such as `info,openraft=warn`.
+pub fn filter(level: &str) -> Result<Targets, String> {
+    if level.contains("sqlparser") {
+        return Err("the log of sqlparser would contain statements".into());
     }
-    level.parse::<tracing::level_filters::LevelFilter>().map_err(|error| error.to_string())?;
-    Ok(EnvFilter::new(format!("{level},{QUIET}")))
+    // A later directive replaces an earlier one for the same target.
+    let mut text = format!("info,{QUIET}");
+    for directive in level.split(',').map(str::trim) {
+        // `Targets` would take a misspelled level for a target, and an empty one for `error`.
+        let name = directive.rsplit_once('=').map_or(directive, |(_, name)| name);
+        if name.is_empty() || name.parse::<LevelFilter>().is_err() {
+            return Err(format!(
+                "\"{name}\" is no level: use off, error, warn, info, debug or trace"
+            ));
+        }
+        text.extend([",", directive]);
+    }
+    text.parse::<Targets>().map_err(|error| error.to_string())
 }
 
 /// Changes the level. An invalid one is ignored.
 pub fn set_level(level: &str) {
     if let (Some(handle), Ok(filter)) = (FILTER.get(), filter(level)) {
         let _ = handle.reload(filter);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tracing::Level;
+
+    #[test]
+    fn a_misspelled_or_empty_level_is_refused() {
+        for level in ["", "debgu", "debgu,openraft=warn", "info,debgu", "info,h2=", "info,h2=loud"]
+        {
+            assert!(filter(level).is_err(), "{level}");
+        }
+    }
+
+    #[test]
+    fn a_directive_changes_only_its_target() {
+        let logs = |text, target, level| filter(text).unwrap().would_enable(target, &level);
+        assert!(logs("openraft=warn", "openraft::core", Level::WARN));
+        assert!(logs("openraft=warn", "shardforge::node", Level::INFO));
+        assert!(!logs("warn", "shardforge::node", Level::INFO));
+        assert!(logs("debug", "shardforge::node", Level::DEBUG));
+        assert!(!logs("debug,sql=trace", "sqlparser::parser", Level::DEBUG));
     }
 }

@@ -95,7 +95,7 @@ pub(crate) async fn serve<L: Listener>(
         let running_visit = Arc::clone(&visit);
         let logged = served.map(move |ended| {
             running_visit.end(); // `open` keeps the link until the next connection
-            ended.unwrap_or_else(|reason| tracing::debug!(%reason, "API connection closed"))
+            ended.unwrap_or_else(|reason| log::debug!("API connection closed: {reason}"))
         });
         let task = tokio::spawn(logged);
         visit.runs_in(task.abort_handle());

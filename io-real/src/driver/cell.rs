@@ -405,6 +405,6 @@ fn log(level: LogLevel, message: &str) {
         LogLevel::Error => tracing::error!(target: "shardforge::node", "{message}"),
         LogLevel::Warn => tracing::warn!(target: "shardforge::node", "{message}"),
         LogLevel::Info => tracing::info!(target: "shardforge::node", "{message}"),
-        LogLevel::Debug => tracing::debug!(target: "shardforge::node", "{message}"),
+        LogLevel::Debug => log::debug!(target: "shardforge::node", "{message}"),
     }
 }

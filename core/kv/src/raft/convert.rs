@@ -2,13 +2,14 @@
 
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 
+use super::membership::{Configuration, RaftMembership};
 use super::message::{
     Ballot, Membership, RaftReply, RaftRequest, SnapshotMeta, StoredMembership, VoteAsk,
 };
 use super::ports::ApplyPayload;
 use super::types::{
-    CommittedLeader, Entry, LeaderId, LogId, Payload, ProposedCommand, RaftMembership,
-    RaftSnapshotMeta, RaftStoredMembership, TypeConfig, Vote,
+    CommittedLeader, Entry, LeaderId, LogId, Payload, ProposedCommand, RaftSnapshotMeta,
+    RaftStoredMembership, TypeConfig, Vote,
 };
 use crate::storage::log::{EntryKind, LogEntry, LogPosition};
 use bytes::Bytes;
@@ -44,8 +45,8 @@ pub(super) fn vote(ballot: Ballot) -> Vote {
 
 pub(super) fn membership(raft: &RaftMembership) -> Membership {
     Membership {
-        voters: raft.get_joint_config().clone(),
-        members: raft.nodes().map(|(id, member)| (*id, member.clone())).collect(),
+        voters: raft.configuration().get_joint_config().clone(),
+        members: raft.configuration().nodes().map(|(id, member)| (*id, member.clone())).collect(),
     }
 }
 
@@ -53,7 +54,8 @@ pub(super) fn raft_membership(ours: &Membership) -> Result<RaftMembership, Codec
     if ours.voters.is_empty() {
         return Ok(RaftMembership::default());
     }
-    RaftMembership::new(ours.voters.clone(), ours.members.clone())
+    Configuration::new(ours.voters.clone(), ours.members.clone())
+        .map(RaftMembership::from)
         .map_err(|_| CodecError::Malformed("membership is not valid"))
 }
 
@@ -104,7 +106,7 @@ pub(super) fn entry_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         Payload::Blank => OVERHEAD,
         Payload::Normal(command) => OVERHEAD + command.bytes.len(),
-        Payload::Membership(raft) => OVERHEAD + 64 * raft.nodes().count(),
+        Payload::Membership(raft) => OVERHEAD + 64 * raft.configuration().nodes().count(),
     }
 }
 

@@ -497,7 +497,7 @@ impl RaftGroup {
 
     pub(super) fn is_sole_voter(&self) -> bool {
         let server = self.0.server.borrow();
-        let sets = server.membership_config.membership().get_joint_config();
+        let sets = server.membership_config.membership().configuration().get_joint_config();
         !sets.is_empty()
             && sets.iter().all(|set| set.len() == 1 && set.contains(&self.0.config.node))
     }

@@ -24,7 +24,7 @@ pub(super) enum SnapshotHandle {
     Received(Box<dyn SnapshotSink>, Rc<Cell<u64>>),
 }
 
-type RaftSnapshot = Snapshot<CommittedLeader, super::types::RaftMembership, SnapshotHandle>;
+type RaftSnapshot = Snapshot<CommittedLeader, super::membership::RaftMembership, SnapshotHandle>;
 
 /// Adapter between openraft and the replica's state machine. Clones share it.
 #[derive(Clone)]

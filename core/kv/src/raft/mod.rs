@@ -24,8 +24,7 @@
 //!
 //! # Source
 //!
-//! Ongaro, *Consensus: Bridging Theory and Practice*, 2014 (pre-vote, leases, transfer); openraft
-//! 0.10.0-alpha.37.
+//! Ongaro, *Consensus: Bridging Theory and Practice*, 2014 (pre-vote, leases, transfer); openraft 0.10.2.
 
 mod convert;
 mod election_timer;
@@ -37,6 +36,7 @@ mod heartbeat;
 mod log;
 mod machine;
 mod members;
+mod membership;
 pub mod message;
 mod network;
 mod operate;

@@ -9,6 +9,7 @@ use openraft::errors::RaftError as OpenraftError;
 use super::convert;
 use super::error::RaftError;
 use super::group::RaftGroup;
+use super::membership::Configuration;
 use super::message::{Ballot, MemberInfo, StoredMembership, VoteAsk};
 use super::ports::ApplyEntry;
 use super::status::{Changes, RaftStatus, Role};
@@ -26,7 +27,7 @@ impl RaftGroup {
     /// [`RaftError::NotAllowed`] if the group has state on this node, or if this node is not among the members.
     /// [`RaftError::Stopped`] if the group is shut down.
     pub async fn initialize(&self, members: BTreeMap<NodeId, MemberInfo>) -> Result<(), RaftError> {
-        self.raft().initialize(members).await.map_err(|e| match e {
+        self.raft().initialize(Configuration::from(members)).await.map_err(|e| match e {
             OpenraftError::APIError(refusal) => RaftError::NotAllowed(refusal.to_string()),
             OpenraftError::Fatal(_) => RaftError::Stopped,
         })

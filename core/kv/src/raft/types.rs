@@ -8,8 +8,8 @@ use bytes::Bytes;
 use openraft::RaftTypeConfig;
 use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
 use openraft::vote::leader_id_std;
-use serde::{Deserialize, Serialize};
 
+use super::membership::RaftMembership;
 use super::message::MemberInfo;
 use super::ports::ApplyAnswer;
 use super::runtime::StepRuntime;
@@ -23,7 +23,6 @@ pub(super) type LogId = openraft::LogId<CommittedLeader>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
 pub(super) type Payload = openraft::EntryPayload<ProposedCommand, RaftMembership>;
 pub(super) type Entry = openraft::Entry<CommittedLeader, Payload>;
-pub(super) type RaftMembership = openraft::Membership<NodeId, MemberInfo>;
 pub(super) type RaftStoredMembership = openraft::StoredMembership<CommittedLeader, RaftMembership>;
 pub(super) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeader, RaftMembership>;
 
@@ -35,10 +34,9 @@ pub(super) type ProposalCloser =
 pub(super) type PositionCell = Rc<Cell<Option<LogPosition>>>;
 
 /// A replicated command. Its bytes are opaque to this module.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default)]
 pub(super) struct ProposedCommand {
     pub(super) bytes: Bytes,
-    #[serde(skip)]
     pub(super) position: Option<PositionCell>,
 }
 

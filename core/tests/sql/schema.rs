@@ -72,8 +72,6 @@ fn unsupported_statements_fail_with_0a000() {
     world.query(&client, "create table d (a int primary key, b int)");
     for sql in [
         "create extension postgis",
-        "create table j (k jsonb[] unique)",
-        "create table j (k jsonb[]); create unique index on j (k)",
         "create server elsewhere foreign data wrapper files",
         "create rule r as on insert to t do nothing",
         "set client_encoding = 'johab'",

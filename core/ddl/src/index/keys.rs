@@ -44,7 +44,6 @@ pub(crate) fn describe(
         let plain =
             columns.iter().filter_map(|key| Some(&table.columns.get(usize::from(key.column))?.ty));
         let mut types = plain.chain(options.expressions.iter().map(|(_, ty)| ty));
-        types.clone().try_for_each(check_unique)?;
         options.omits_weights = types.any(DataType::has_tsquery);
     }
     if let Some(source) = &create.predicate {
@@ -438,23 +437,6 @@ pub(crate) fn no_default_class(ty: &dyn std::fmt::Display, method: &str) -> SqlE
     SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint(CLASS_HINT)
 }
 
-fn check_unique(ty: &DataType) -> Result<(), SqlError> {
-    if has_inner_json(ty) {
-        return Err(SqlError::unsupported(format!("a unique key of type {ty}")));
-    }
-    Ok(())
-}
-
-/// Whether an element or a field is `jsonb`. Equal values of such a type can have different keys.
-fn has_inner_json(ty: &DataType) -> bool {
-    let contains = |part: &DataType| *part == DataType::Jsonb || has_inner_json(part);
-    match ty {
-        DataType::Array(element) => contains(element),
-        DataType::Row(row) => row.types().any(contains),
-        _ => false, // has no parts
-    }
-}
-
 /// Whether a new index needs keys without the weights of `tsquery`. Fails with 0A000 for a primary key that does.
 pub(crate) fn omits_weights(
     table: &TableDescriptor,
@@ -484,9 +466,6 @@ pub(crate) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Re
             continue;
         }
         check_type(ty)?;
-        if index.unique || index.constraint {
-            check_unique(ty)?;
-        }
         match index.options.operators.get(at).map(String::as_str) {
             None | Some("=" | "<>") => {}
             Some("&&" | "-|-") if ty.range_kind() == Some(oid::ANYRANGE) => {}

@@ -455,10 +455,8 @@ impl TableAccess {
 fn keyed<'v>(index: &IndexDescriptor, value: &'v Datum) -> Cow<'v, Datum> {
     if index.options.omits_weights {
         Cow::Owned(value.without_weights())
-    } else if index.unique || index.constraint {
-        Cow::Borrowed(value)
     } else {
-        value.as_written()
+        Cow::Borrowed(value)
     }
 }
 

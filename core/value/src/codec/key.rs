@@ -24,7 +24,6 @@
 //! the row's value contains it, too.
 
 use crate::types::json;
-use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::datum::{Array, DAY_MICROS, Datum, Text};
@@ -109,7 +108,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             // Arrays sort by their elements, then by their dimensions and lower bounds.
             for item in &array.items {
                 out.push(ARRAY_MORE);
-                encode(out, &item.as_written());
+                encode(out, item);
             }
             if !array.lengths.is_empty() {
                 out.extend([ARRAY_MORE, TAG_SHAPE, array.lengths.len() as u8]);
@@ -127,27 +126,13 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
         }
         // See `CompoundType::sorts_like_parts` for the order of these keys.
         Datum::Compound(value) => value.compared().iter().for_each(|part| encode(out, part)),
-        Datum::Record(record) => {
-            record.values.iter().for_each(|value| encode(out, &value.as_written()))
-        }
+        Datum::Record(record) => record.values.iter().for_each(|value| encode(out, value)),
     }
 }
 
 #[inline(never)]
 fn encode_json(out: &mut Vec<u8>, text: &str) {
     encode_bytes(out, &json::without_zeros(text));
-}
-
-impl Datum {
-    /// Returns a `jsonb` value as text, so that its key keeps trailing zeros. Other values do not change. Elements, fields
-    /// and the entries of indexes without a constraint have such keys.
-    #[inline]
-    pub fn as_written(&self) -> Cow<'_, Self> {
-        match self {
-            Self::Json(text) => Cow::Owned(Self::Text(text.clone())),
-            _ => Cow::Borrowed(self), // has one form of keys
-        }
-    }
 }
 
 fn flip64(value: i64) -> u64 {

@@ -191,7 +191,7 @@ fn is_large(value: &Datum) -> bool {
 
 fn element(value: &Datum) -> Term {
     let mut key = Vec::new();
-    encode_key_column(&mut key, &value.as_written(), false);
+    encode_key_column(&mut key, value, false);
     work::charge_bytes(key.len());
     Term::hashed(b'e', &key)
 }

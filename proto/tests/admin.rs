@@ -166,9 +166,3 @@ fn foreign_answers_and_large_numbers_are_refused() {
         assert!(event_from_wire(&remove, left).is_err());
     }
 }
-
-#[test]
-fn the_text_of_an_earlier_program_is_no_call() {
-    let decoded = v1::AdminRequest::decode(&b"\x0a\x12{\"GetStatus\":null}"[..]);
-    assert_eq!(decoded, Ok(v1::AdminRequest { call: None }));
-}

@@ -35,7 +35,7 @@ async fn find(
     let found = catalog.database(name).cloned();
     let authority = context.authority(&catalog);
     if matches!(name, "template0" | "template1") {
-        // In earlier versions any role with CREATEDB could take these names. Its objects must not reach the databases of others.
+        // A superuser can give such a database to an ordinary role. The objects of that role must not reach the databases of others.
         return Ok(found.filter(|database| {
             database.is_template && Authority { role: database.owner, ..authority }.is_superuser()
         }));

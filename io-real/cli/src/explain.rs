@@ -17,7 +17,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Parts of the libraries' texts, and the sentence for each. `ADDRESS` and `FLAG` are replaced.
 const REASONS: &[(&[&str], &str)] = &[
-    (&["older program"], "ADDRESS runs an older program: use that one for this node"),
     (
         &["Connection refused"],
         "no node listens at ADDRESS: start the node, or name another one with FLAG",

@@ -11,7 +11,6 @@ use shardforge_proto::v1::admin_request::Call;
 use shardforge_proto::v1::{AdminRequest, StatusRequest};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use crate::pool::{Authorization, RESPONSE_BYTES_MAX, channel, connection};
 use crate::{ClientConfig, ClientError, Connection, Dialer};
@@ -122,7 +121,7 @@ async fn receive<C: OperatorCall>(
 ) -> Result<C::Answer, ClientError> {
     let call = Some(request_to_wire(&request).map_err(refused)?);
     let mut client = AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    let mut events = client.call(AdminRequest { call }).await.map_err(not_begun)?.into_inner();
+    let mut events = client.call(AdminRequest { call }).await?.into_inner();
     loop {
         let message = events.message().await?.ok_or_else(|| unknown("the node has stopped"))?;
         // A newer program may have further progress reports.
@@ -177,13 +176,4 @@ fn refused(error: SqlError) -> ClientError {
 
 fn unknown(reason: &str) -> ClientError {
     ClientError::OutcomeUnknown(reason.to_owned())
-}
-
-/// Converts the error before the first event. A program without typed calls sends INVALID_ARGUMENT without a SQLSTATE.
-fn not_begun(status: Status) -> ClientError {
-    if status.code() == Code::InvalidArgument && !status.metadata().contains_key("sqlstate") {
-        ClientError::Unavailable("it runs an older program; use that one for this node".into())
-    } else {
-        status.into()
-    }
 }

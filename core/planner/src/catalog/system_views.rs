@@ -60,11 +60,7 @@ fn parse(line: &'static str) -> Option<SystemRelation> {
     let columns = parts.next()?.split(' ').filter_map(|column| {
         let (name, ty) = column.split_once(':')?;
         let (domain, base) = standard_domain(ty).unzip();
-        // The views of earlier programs have stored these columns without a length.
-        Some((
-            (name, base.map(|base_type| base_type.without_modifier()).or_else(|| data_type(ty))?),
-            domain,
-        ))
+        Some(((name, base.or_else(|| data_type(ty))?), domain))
     });
     let (columns, domains) = columns.unzip();
     Some(SystemRelation { schema, name, oid, columns, domains })

@@ -29,12 +29,16 @@ pub(crate) async fn set(
     let table = CommentDescriptor::TABLE;
     // An empty comment on `public` hides the one that it has at first.
     match row.text.is_empty() && object != CommentDescriptor::PUBLIC {
-        true => {
-            rows::remove(txn, table, row.key(), wait).await?;
-        }
+        true => remove_row(context, &row).await?,
         false => rows::put(txn, table, row.key(), row.encode(), wait).await?,
     }
     context.open.catalog_changed();
+    Ok(())
+}
+
+async fn remove_row(context: &ExecContext, comment: &CommentDescriptor) -> Result<(), SqlError> {
+    let table = CommentDescriptor::TABLE;
+    rows::remove(&context.open.txn, table, comment.key(), context.facts.wait).await?;
     Ok(())
 }
 
@@ -60,7 +64,7 @@ pub(crate) async fn remove_field(
         .comments_on(oid)
         .filter(|comment| comment.class == class::RELATION && at < comment.part as usize)
     {
-        rows::remove(txn, table, comment.key(), wait).await?;
+        remove_row(context, comment).await?;
         let moved = CommentDescriptor { part: comment.part - 1, ..(**comment).clone() };
         if at < moved.part as usize {
             rows::put(txn, table, moved.key(), moved.encode(), wait).await?;
@@ -145,13 +149,7 @@ pub(crate) async fn remove_lost(
         .comments_on(old.oid)
         .filter(|comment| comment.class == class::RELATION && !kept.contains(&comment.part))
     {
-        rows::remove(
-            &context.open.txn,
-            CommentDescriptor::TABLE,
-            comment.key(),
-            context.facts.wait,
-        )
-        .await?;
+        remove_row(context, comment).await?;
     }
     Ok(())
 }
@@ -175,13 +173,7 @@ pub(crate) async fn remove_on(
 ) -> Result<(), SqlError> {
     let is_here = |part| oid != CommentDescriptor::PUBLIC || part == context.facts.database.oid;
     for comment in catalog.comments_on(oid).filter(|comment| is_here(comment.part)) {
-        rows::remove(
-            &context.open.txn,
-            CommentDescriptor::TABLE,
-            comment.key(),
-            context.facts.wait,
-        )
-        .await?;
+        remove_row(context, comment).await?;
     }
     Ok(())
 }
@@ -204,13 +196,7 @@ pub(crate) async fn remove_in(
         let oid =
             if comment.object == CommentDescriptor::PUBLIC { comment.part } else { comment.object };
         if oid == database || objects.number(oid).is_some() {
-            rows::remove(
-                &context.open.txn,
-                CommentDescriptor::TABLE,
-                comment.key(),
-                context.facts.wait,
-            )
-            .await?;
+            remove_row(context, comment).await?;
         }
     }
     Ok(())

@@ -250,7 +250,7 @@ impl Session {
         self.settings.reset_all(false);
         self.settings.log_in(Rc::clone(&self.user));
         self.sequences = Rc::default();
-        self.advisory.unlock_all().await;
+        self.advisory.unlock_all(None).await;
         self.unlisten_all();
         self.discard_temporary().await
     }

@@ -533,3 +533,18 @@ fn a_subscription_follows_a_new_owner_within_its_transaction() {
     scene.wait();
     assert_eq!(scene.value("select writer from second"), "m");
 }
+
+#[test]
+fn confined_code_releases_only_its_own_advisory_locks() {
+    let mut scene = Scene::new();
+    scene.run("set role m; create materialized view m.releasing as
+        select pg_try_advisory_lock(1) a, pg_advisory_unlock(1) b, pg_advisory_unlock(1) c, pg_advisory_unlock_shared(2) d,
+            pg_try_advisory_lock(3) e, pg_advisory_unlock_all()::text f, pg_try_advisory_lock(4) g with no data;
+        reset role; select pg_advisory_lock(1), pg_advisory_lock_shared(2)");
+    scene.run("refresh materialized view m.releasing");
+    assert_eq!(scene.value("select b, c, d from m.releasing"), "t|f|f");
+    let held = "select array(select objid from pg_locks where locktype = 'advisory' order by 1)";
+    assert_eq!(scene.value(held), "{1,2,4}");
+    scene.run("select pg_advisory_unlock(4)");
+    assert_eq!(scene.value(held), "{1,2}");
+}

@@ -47,11 +47,28 @@ pub struct AdvisoryKind {
     pub in_transaction: bool,
 }
 
+/// The role to which code is confined, or `None` for other code. Confined code releases only the locks of its compartment.
+pub type Compartment = Option<u32>;
+
+/// How often one compartment has taken a lock in one mode, for the whole session.
+#[derive(Debug)]
+struct Hold {
+    compartment: Compartment,
+    shared: bool,
+    count: u64,
+}
+
+impl Hold {
+    fn is_releasable_in(&self, compartment: Compartment) -> bool {
+        compartment.is_none() || compartment == self.compartment
+    }
+}
+
 /// How often a session holds a lock in each way.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Counts {
-    exclusive: u32,
-    shared: u32,
+    /// None of them has the count 0.
+    holds: Vec<Hold>,
     /// The number of the first call that has taken the lock for the transaction.
     exclusive_in_transaction: Option<u64>,
     shared_in_transaction: Option<u64>,
@@ -59,24 +76,41 @@ struct Counts {
 
 impl Counts {
     fn mode(&self) -> LockMode {
-        if 0 < self.exclusive || self.exclusive_in_transaction.is_some() {
+        if self.holds.iter().any(|hold| !hold.shared) || self.exclusive_in_transaction.is_some() {
             LockMode::Exclusive
-        } else if 0 < self.shared || self.shared_in_transaction.is_some() {
+        } else if !self.holds.is_empty() || self.shared_in_transaction.is_some() {
             LockMode::Shared
         } else {
             LockMode::None
         }
     }
 
-    fn add(&mut self, kind: AdvisoryKind, call: u64) {
+    fn add(&mut self, kind: AdvisoryKind, compartment: Compartment, call: u64) {
         match kind {
-            AdvisoryKind { shared: false, in_transaction: false } => self.exclusive += 1,
-            AdvisoryKind { shared: true, in_transaction: false } => self.shared += 1,
+            AdvisoryKind { shared, in_transaction: false } => {
+                let mut holds = self.holds.iter_mut();
+                match holds.find(|hold| hold.shared == shared && hold.compartment == compartment) {
+                    Some(hold) => hold.count += 1,
+                    None => self.holds.push(Hold { compartment, shared, count: 1 }),
+                }
+            }
             AdvisoryKind { shared: false, .. } => {
                 _ = self.exclusive_in_transaction.get_or_insert(call)
             }
             AdvisoryKind { shared: true, .. } => _ = self.shared_in_transaction.get_or_insert(call),
         }
+    }
+
+    /// Lowers the count of one hold. Returns `false` if the compartment may release none.
+    fn subtract(&mut self, shared: bool, compartment: Compartment) -> bool {
+        let holds = self.holds.iter_mut();
+        let releasable =
+            holds.filter(|hold| hold.shared == shared && hold.is_releasable_in(compartment));
+        // The holds of confined code go first. Otherwise that code could release the last one.
+        let Some(hold) = releasable.max_by_key(|hold| hold.compartment) else { return false };
+        hold.count -= 1;
+        self.holds.retain(|hold| 0 < hold.count);
+        true
     }
 }
 
@@ -229,6 +263,7 @@ impl AdvisoryLocks {
         txn: &Transaction,
         key: Key,
         kind: AdvisoryKind,
+        compartment: Compartment,
         wait: LockWait,
     ) -> Result<(), TxnError> {
         self.calls.set(self.calls.get() + 1);
@@ -249,7 +284,7 @@ impl AdvisoryLocks {
             }
             acquired?;
         }
-        self.held.borrow_mut().entry(key).or_default().add(kind, self.calls.get());
+        self.held.borrow_mut().entry(key).or_default().add(kind, compartment, self.calls.get());
         Ok(())
     }
 
@@ -280,18 +315,22 @@ impl AdvisoryLocks {
         }
     }
 
-    /// Releases a lock that the session has taken outside of transactions, once. Returns `false` if there is none.
-    pub async fn unlock(self: &Rc<Self>, key: &Key, shared: bool) -> bool {
+    /// Releases a lock that the session has taken outside of transactions, once. Returns `false` if there is none that
+    /// the compartment may release.
+    pub async fn unlock(
+        self: &Rc<Self>,
+        key: &Key,
+        shared: bool,
+        compartment: Compartment,
+    ) -> bool {
         self.calls.set(self.calls.get() + 1);
         let changed = {
             let mut held = self.held.borrow_mut();
             let Some(counts) = held.get_mut(key) else { return false };
             let before = counts.mode();
-            let count = if shared { &mut counts.shared } else { &mut counts.exclusive };
-            if *count == 0 {
+            if !counts.subtract(shared, compartment) {
                 return false;
             }
-            *count -= 1;
             let after = counts.mode();
             if after == LockMode::None {
                 held.remove(key);
@@ -304,10 +343,10 @@ impl AdvisoryLocks {
         true
     }
 
-    /// Releases all locks that the session has taken outside of transactions.
-    pub async fn unlock_all(self: &Rc<Self>) {
+    /// Releases all locks that the session has taken outside of transactions, and that the compartment may release.
+    pub async fn unlock_all(self: &Rc<Self>, compartment: Compartment) {
         self.calls.set(self.calls.get() + 1);
-        self.reduce(|counts| (counts.exclusive, counts.shared) = (0, 0)).await;
+        self.reduce(|counts| counts.holds.retain(|hold| !hold.is_releasable_in(compartment))).await;
     }
 
     /// Whether the session has locks that end with its transaction.

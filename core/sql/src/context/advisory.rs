@@ -37,6 +37,7 @@ pub async fn perform(
     context.begin_unrepeatable_wait().await;
     let key = key_of(context.facts.database.oid, args);
     let locks = &context.facts.advisory;
+    let compartment = context.facts.compartment;
     let open = &context.open;
     match call {
         AdvisoryCall::Lock(_) | AdvisoryCall::TryLock(_)
@@ -48,7 +49,7 @@ pub async fn perform(
             // The `try` functions do not wait, and return false if the lock is not free.
             let is_try = matches!(call, AdvisoryCall::TryLock(_));
             let wait = if is_try { LockWait::No } else { context.facts.wait };
-            match locks.lock(&open.txn, key, kind, wait).await {
+            match locks.lock(&open.txn, key, kind, compartment, wait).await {
                 Ok(()) => {}
                 Err(TxnError::LockTimeout) if is_try => return Ok(Datum::Bool(false)),
                 Err(error) => return Err(error.into()),
@@ -64,7 +65,7 @@ pub async fn perform(
         }
         AdvisoryCall::Unlock { shared } => {
             // Releasing a lock that is not held is only a warning, as in PostgreSQL.
-            let was_held = locks.unlock(&key, shared).await;
+            let was_held = locks.unlock(&key, shared, compartment).await;
             if !was_held {
                 let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
                 let message = format!("you don't own a lock of type {mode}");
@@ -74,7 +75,7 @@ pub async fn perform(
             Ok(Datum::Bool(was_held))
         }
         AdvisoryCall::UnlockAll => {
-            locks.unlock_all().await;
+            locks.unlock_all(compartment).await;
             Ok(Datum::text(""))
         }
     }

@@ -23,7 +23,7 @@ use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
 pub const CONFINE_CODE: &str = "shardforge.confine_code";
 
 /// The role to which code is confined, or `None` for other code. Each compartment has its own cursors and descriptors.
-pub type Compartment = Option<u32>;
+pub type Compartment = shardforge_kv::txn::advisory::Compartment;
 
 /// The roles of a session.
 #[derive(Clone, Debug, PartialEq)]

@@ -32,7 +32,7 @@ fn session(world: &World) -> Session {
 
 async fn lock(world: &World, session: &Session, wait: LockWait) -> Result<(), TxnError> {
     let txn = world.source.begin(TxnOptions::default());
-    session.locks.lock(&txn, Key(vec![7].into()), KIND, wait).await
+    session.locks.lock(&txn, Key(vec![7].into()), KIND, None, wait).await
 }
 
 /// Elects a new leader. Reports the locks to it if requested, as the node does after a heartbeat.
@@ -61,7 +61,7 @@ fn a_new_leader_learns_of_the_locks_before_it_grants_others() {
             assert_eq!(lock(&world, &two, LockWait::No).await, Err(TxnError::LockTimeout));
             one.locks.confirm().await.unwrap();
         }
-        assert!(one.locks.unlock(&Key(vec![7].into()), false).await);
+        assert!(one.locks.unlock(&Key(vec![7].into()), false, None).await);
         lock(&world, &two, LockWait::No).await.unwrap();
         assert!(!one.has_ended.get() && !two.has_ended.get());
     });
@@ -94,7 +94,7 @@ fn a_cancelled_wait_leaves_no_lock() {
         let clock = world.source.router().clock().clone();
         let waiting = lock(&world, &two, LockWait::Forever);
         assert!(clock.timeout(Duration::from_millis(300), waiting).await.is_err());
-        one.locks.unlock_all().await;
+        one.locks.unlock_all(None).await;
         world.sim.sleep(Duration::from_millis(200)).await;
         lock(&world, &three, LockWait::No).await.unwrap();
         three.locks.close();
@@ -112,7 +112,7 @@ fn a_session_that_misses_a_leader_has_lost_its_locks() {
         lock(&world, &one, LockWait::No).await.unwrap();
         elect(&world, false).await;
         lock(&world, &two, LockWait::Forever).await.unwrap();
-        two.locks.unlock_all().await;
+        two.locks.unlock_all(None).await;
         elect(&world, false).await;
         assert!(one.locks.confirm().await.is_err() && one.has_ended.get());
     });

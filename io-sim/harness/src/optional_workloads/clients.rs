@@ -186,7 +186,11 @@ impl Extra {
                 let stop = Rc::clone(stop);
                 vec![Box::new(TwoPhaseRecoveryClient { history, stop, rounds_left: 40 })]
             }
-            Self::Roles => setting.clients::<RolesClient>(first, 3),
+            Self::Roles => {
+                let mut clients = setting.clients::<RolesClient>(first, 3);
+                clients.extend(setting.scripted(first + 3, roles::run_code_of_tenants));
+                clients
+            }
             Self::Dependents => setting.numbered(first, DependentsClient::pair(setting.seed)),
             Self::Operators => {
                 let mut clients = setting.numbered(first, AlterSystemClient::team());

@@ -3,6 +3,8 @@
 //! The transaction that changes the privilege of a tenant also stores it in a row. So each reader can check its result.
 //! The newest privileges apply, and the reader's snapshot may be older. So a result that differs from the row is wrong
 //! only if the next transaction finds that the row has not changed since.
+//!
+//! Superusers run the code of the tenants meanwhile, confined or not: see [`run_code_of_tenants`].
 
 use shardforge_core::base::error::SqlError;
 use shardforge_core::base::rng::Rng;
@@ -22,7 +24,37 @@ pub fn schema() -> Vec<String> {
         "GRANT SELECT ON granted, notes TO PUBLIC; ALTER TABLE notes ENABLE ROW LEVEL SECURITY",
         "CREATE POLICY first ON notes TO tenant0 USING (owner = 'tenant0')",
         "CREATE POLICY second ON notes TO tenant1 USING (owner IN (SELECT 'tenant' || max(tenant) FROM granted))",
+        "CREATE TABLE diary (id int PRIMARY KEY, runner name DEFAULT current_user); INSERT INTO diary VALUES (0), (1);
+         CREATE VIEW viewer AS SELECT current_user AS runner;
+         CREATE FUNCTION caller() RETURNS name LANGUAGE plpgsql AS 'BEGIN RETURN current_user; END';
+         ALTER TABLE diary OWNER TO tenant0; ALTER VIEW viewer OWNER TO tenant0; ALTER FUNCTION caller() OWNER TO tenant1",
     ].map(str::to_owned).into()
+}
+
+/// Draws a transaction of a superuser. It runs a tenant's code, or gives that code to the other tenant.
+///
+/// The code must run as a tenant if and only if the transaction is confined. Both kinds of transaction share their plans.
+pub fn run_code_of_tenants(rng: &mut Rng) -> Vec<String> {
+    let number = rng.below(2);
+    let (object, code) = match rng.below(3) {
+        0 => (
+            "TABLE diary",
+            format!("UPDATE diary SET runner = DEFAULT WHERE id = {number} RETURNING runner"),
+        ),
+        1 => ("VIEW viewer", "TABLE viewer".to_owned()),
+        _ => ("FUNCTION caller()", "SELECT caller()".to_owned()),
+    };
+    if rng.chance(0.03) {
+        return vec![format!("ALTER {object} OWNER TO tenant{number}")];
+    }
+    let is_confined = rng.chance(0.6);
+    vec![
+        format!("SET LOCAL shardforge.confine_code = {is_confined}"),
+        format!("{code} \\gset"),
+        format!(
+            "SELECT ':o', current_user WHERE (':o' LIKE 'tenant_') <> {is_confined} OR current_user <> session_user"
+        ),
+    ]
 }
 
 const DENIED: &str = "permission denied for table secret";

@@ -484,8 +484,8 @@ impl<'a> TableWriter<'a> {
         };
         self.context.open.count_rows(stored_table.oid, event, 1);
         for table in catalog.ancestors(stored_table).filter(|table| {
-            !catalog.references_to(table.oid).is_empty()
-                && !self.context.is_replica(stored_table.owner)
+            let mut keys = catalog.references_to(table.oid).iter();
+            keys.any(|(child, _)| !self.context.is_replica(child.owner))
                 && !stored_table.skips_references
         }) {
             let is_update = new.is_some();

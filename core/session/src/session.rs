@@ -481,7 +481,7 @@ impl Session {
                 database: self.database.name.clone(),
                 backend_pid: i32::try_from(self.process).unwrap_or(0),
                 seeded: former
-                    .map(|former_info| Rc::clone(&former_info.seeded))
+                    .map(|former_info| self.settings.security().inherited_seed(&former_info))
                     .unwrap_or_default(),
             })
         });

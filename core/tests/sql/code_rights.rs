@@ -548,3 +548,49 @@ fn confined_code_releases_only_its_own_advisory_locks() {
     scene.run("select pg_advisory_unlock(4)");
     assert_eq!(scene.value(held), "{1,2}");
 }
+
+#[test]
+fn a_confined_routine_of_a_replica_skips_only_the_foreign_keys_of_its_role() {
+    let mut scene = Scene::new();
+    scene.run("set role m; create table m.keys (id int primary key); create table m.users (id int references m.keys);
+        create function m.run(sql text) returns void language plpgsql as 'begin execute sql; end';
+        create function m.define(sql text) returns void security definer language plpgsql as 'begin execute sql; end';
+        insert into m.keys values (1), (2), (3); insert into m.users values (3); reset role;
+        create table plain (id int references m.keys); grant insert on plain to m;
+        create table middle (id int primary key references m.keys on delete cascade); create table below (id int references middle);
+        insert into plain values (1); insert into middle values (2); insert into below values (2);
+        create function note(id int) returns void security definer language plpgsql as 'begin insert into plain values (id); end';
+        set shardforge.confine_code = on; set session_replication_role = replica");
+    for routine in ["m.run", "m.define"] {
+        for sql in [
+            "insert into plain values (9)",
+            "select note(9)",
+            "delete from m.keys where id = 1",
+            "delete from m.keys where id = 2",
+        ] {
+            let replies = scene.value(&format!("select {routine}('{sql}')"));
+            assert!(replies.contains("23503"), "{routine}: {sql}: {replies}");
+        }
+        scene.run(&format!("select {routine}('delete from m.keys where id = 3'), {routine}('insert into m.users values (9)')"));
+    }
+    scene.run("select note(9); delete from m.keys");
+}
+
+#[test]
+fn confined_code_does_not_seed_the_random_numbers_of_another_role() {
+    let mut scene = Scene::new();
+    scene.run("set role m; create function m.seed() returns int language plpgsql as 'begin perform setseed(0.5); return 1; end';
+        create materialized view m.seeding as select m.seed(); reset role");
+    scene.run("select m.seed()");
+    let chosen = scene.value("select random()");
+    for sql in [
+        "refresh materialized view m.seeding",
+        "set shardforge.confine_code = on; select m.seed()",
+        "set role m; select m.seed(); reset role",
+    ] {
+        scene.run(sql);
+        assert_ne!(scene.value("select random()"), chosen, "{sql}");
+    }
+    scene.run("select setseed(0.5)");
+    assert_eq!(scene.value("select random()"), chosen);
+}

@@ -36,6 +36,9 @@ pub(super) async fn perform(
     // Collect the removed keys for each foreign key and action. Lock all of them before any action runs.
     let mut due: Vec<(Rc<ForeignLink>, ReferentialAction, Removed)> = Vec::new();
     for (child, at) in catalog.references_to(table) {
+        if context.is_replica(child.owner) {
+            continue;
+        }
         let key = &child.foreign_keys[*at];
         let link = Rc::new(ForeignLink::new(&catalog, child, key, parent)?);
         for action in ReferentialAction::ALL {

@@ -92,6 +92,7 @@ impl SessionState {
             self.info = Rc::new(SessionInfo {
                 user: self.user.name.clone(),
                 session_user: self.roles.session.name.clone(),
+                seeded: self.inherited_seed(&self.info),
                 ..(*self.info).clone()
             });
         }
@@ -456,14 +457,24 @@ impl ExecContext {
 }
 
 impl ExecContext {
-    /// Whether `session_replication_role` disables the triggers and foreign keys of a table with this owner. The routines
-    /// that a subscription calls have that exemption only for the tables of their role.
+    /// Whether `session_replication_role` disables the triggers and foreign keys of a table with this owner.
+    ///
+    /// A confined routine has that exemption only for the tables of its compartment. SECURITY DEFINER does not widen it.
+    /// Work that such a routine causes as another role, such as a cascade, has none.
     pub fn is_replica(&self, owner: u32) -> bool {
-        let user = &self.facts.user;
-        let is_called = self.facts.applier.is_some() && self.nesting.call.is_some();
-        let settings = self.settings.borrow();
-        settings.show("session_replication_role").is_ok_and(|role| role == "replica")
-            && (!is_called || user.oid == owner || user.superuser)
+        if !self
+            .settings
+            .borrow()
+            .show("session_replication_role")
+            .is_ok_and(|role| role == "replica")
+        {
+            return false;
+        }
+        let Some(role) = self.facts.compartment.filter(|_| self.nesting.call.is_some()) else {
+            return true;
+        };
+        let is_superuser = self.facts.user.superuser && self.facts.user.oid == role;
+        self.facts.caller.is_none() && (role == owner || is_superuser)
     }
 }
 

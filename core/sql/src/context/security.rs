@@ -7,8 +7,9 @@
 //!
 //! * Only a login creates a context. Each other one is derived from that of its caller, and keeps its restrictions.
 //! * Deferred work keeps the context of the statement that has caused it.
-//! * Confined code leaves nothing that another role uses later: no setting, temporary object, cursor or descriptor.
+//! * Confined code leaves no setting, seed, temporary object, cursor or descriptor that another role uses later.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use super::search_path;
@@ -16,8 +17,10 @@ use super::temporary::{NO_TEMPORARY, PG_TEMP, is_temporary};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::EVERY_ROLE;
 use shardforge_base::identifier::quote_ident;
+use shardforge_base::rng::SeededRng;
 use shardforge_planner::catalog::authorize::Authority;
 use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
+use shardforge_value::expr::SessionInfo;
 
 /// The parameter with which a client confines all code of its session.
 pub const CONFINE_CODE: &str = "shardforge.confine_code";
@@ -78,6 +81,11 @@ impl SecurityContext {
 
     pub fn is_confined(&self) -> bool {
         self.compartment.is_some()
+    }
+
+    /// Returns the generator of `setseed` after a change of the role. Confined code must not choose another role's random numbers.
+    pub fn inherited_seed(&self, before: &SessionInfo) -> Rc<Cell<Option<SeededRng>>> {
+        if self.is_confined() { Rc::default() } else { Rc::clone(&before.seeded) }
     }
 
     /// Returns its memory in bytes, without that of the roles.

@@ -58,6 +58,7 @@ fn is_independent(table: &TableDescriptor) -> bool {
         && table.indexes.iter().all(is_ordinary)
 }
 
+/// Whether the value of an expression certainly does not depend on the snapshot.
 fn is_blind(expr: &Expr) -> bool {
     let mut is_blind = true;
     expr.walk(&mut |part| {

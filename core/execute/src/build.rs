@@ -164,6 +164,8 @@ fn set_operations(last: PhysicalPlan) -> BoxOperator {
     })
 }
 
+/// Collects the inputs of a join operator. Each pair has the left side first. Without `operators`, both sides are built from their plans.
+/// `residual` is the part of the join condition that the keys do not cover.
 fn join_inputs(
     kind: JoinType,
     [left, right]: [&PhysicalPlan; 2],
@@ -177,6 +179,7 @@ fn join_inputs(
     JoinInputs { shape, left, right, left_keys, right_keys, residual }
 }
 
+/// Creates the operator for a `HashJoin` node: a merge join, a lookup join or a hash join.
 /// `started` are the operators of both sides, if they exist already.
 fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOperator {
     let PhysicalPlan::HashJoin {
@@ -192,6 +195,7 @@ fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOp
     else {
         unreachable!("only a join has keys")
     };
+    // One side is read first, so that a system view in the other side computes only the rows with its keys.
     if started.is_none()
         && lookup.is_none()
         && let Some(passing) = KeyPassing::find(*kind, [left, right], [left_keys, right_keys])
@@ -212,6 +216,8 @@ fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOp
     }
 }
 
+/// Creates the operator for a `NestedLoop` node. `lateral` has the parameters of the right side, with their values over the left row.
+/// With `memoizes`, the rows of the right side are reused for equal parameters.
 fn join_without_keys(
     kind: JoinType,
     [left, right]: [&PhysicalPlan; 2],
@@ -250,6 +256,7 @@ fn sorting(input: &PhysicalPlan, keys: &[SortKey]) -> BoxOperator {
 }
 
 /// Returns all rows of `first`, or those of `second` once the scans of `first` have cost more than `cost_max`.
+/// The cost is ignored once `first` has returned `enough` rows. `second` is also used if the rows of `first` are too large for one batch.
 fn fallback(
     mut first: BoxOperator,
     second: Rc<PhysicalPlan>,

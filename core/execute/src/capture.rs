@@ -63,6 +63,7 @@ pub(crate) fn may_record(table: &Rc<TableDescriptor>, context: &ExecContext) -> 
 }
 
 impl Capture {
+    /// Returns the capture of a table from the cache of the catalog. Computes it if the cache has none for this descriptor.
     fn of(table: &Rc<TableDescriptor>, context: &ExecContext) -> Result<Rc<Self>, SqlError> {
         let catalog = context.catalog()?;
         let key = (CACHE_KEY, table.oid);
@@ -188,6 +189,7 @@ impl Capture {
     }
 }
 
+/// Describes `above`, the relation under which the changes of `table` are published. Each column gets its ordinal in `table`.
 fn relation(above: &TableDescriptor, table: &TableDescriptor) -> RecordedRelation {
     let columns =
         above.columns.iter().enumerate().filter(|(_, column)| !column.is_computed()).filter_map(

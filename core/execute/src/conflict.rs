@@ -109,6 +109,7 @@ impl<'a> Upsert<'a> {
         }
     }
 
+    /// Fires the BEFORE triggers of proposed rows, and processes the rows in batches. All rows of a batch belong to one partition.
     async fn add(
         &mut self,
         rows: Vec<Row>,
@@ -150,6 +151,7 @@ impl<'a> Upsert<'a> {
         let catalog = self.run.context.catalog()?;
         let table = &part.descriptor;
         let copy = |at: &usize| catalog.index_in(table, self.named.descriptor.indexes[*at].oid);
+        // A clause that names no index also covers those that only the partition has. Otherwise use its copies of the named indexes.
         let all: Vec<usize> = match self.plan.takes_all {
             true => (0..table.indexes.len())
                 .filter(|at| {
@@ -172,6 +174,7 @@ impl<'a> Upsert<'a> {
         Ok(())
     }
 
+    /// Inserts, updates or skips each of some rows of one partition. Adds the written ones to `changed`.
     async fn add_batch(
         &mut self,
         rows: Vec<Row>,
@@ -197,6 +200,7 @@ impl<'a> Upsert<'a> {
         let existing = self.existing(&wanted).await?;
         for row in rows {
             if let Some((mut row, old)) = self.add_row(row, &existing).await? {
+                // `RETURNING xmax` reads this further column, which is true for an updated row.
                 row.extend(returning.map(|_| Datum::Bool(old.is_some())));
                 let old = old.as_ref().map(|old_row| (&old_row.values[..], old_row.stamp));
                 changed.add(returning, &row, (old, Some(self.writer.last_stamp)), self.run).await?;
@@ -213,6 +217,7 @@ impl<'a> Upsert<'a> {
     ) -> Result<Option<(Row, Option<Existing>)>, SqlError> {
         for at in &self.indexes {
             let Some((key, _)) = self.key(*at, &row).await? else { continue };
+            // A key without a row is no conflict. `found` is `None` if this statement has written the row, and for DO NOTHING.
             let found = match (self.written_keys.get(&key), existing.get(&key)) {
                 (Some(false), _) | (None, None) => continue,
                 (Some(true), _) => None,
@@ -274,22 +279,28 @@ impl<'a> Upsert<'a> {
         {
             return Ok(true);
         }
+        // The row is locked already. This call reads it without the writes of this statement.
+        // Unlike a plain read, it also finds a version that was committed after the snapshot.
         let locking = Locking { mode: self.lock, wait: context.facts.wait };
         let then =
             Box::pin(self.access.lock(&context.open.txn, vec![row.key.clone()], locking, command))
                 .await?;
         let Some(Some(then)) = then.first() else { return Ok(false) };
+        // All writes of this transaction have the same version, so the values must be compared, too.
         Ok(then.has_version(row.version)
             && Box::pin(decoded(self.row_form(), then.clone(), command, context)).await?.values
                 == row.values)
     }
 
+    /// Performs DO UPDATE on the locked row `old`. `excluded` is the row that was proposed for insertion.
+    /// Returns the new row, or `None` if the WHERE condition or the writer skips it.
     async fn update(
         &mut self,
         update: &ConflictUpdatePlan,
         old: &OldRow,
         excluded: &Row,
     ) -> Result<Option<Row>, SqlError> {
+        // `false` selects the policies for the old row.
         super::constraints::check_policies(
             &self.named,
             &self.run.context,

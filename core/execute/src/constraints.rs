@@ -99,6 +99,7 @@ pub(crate) fn checks_read_tables(access: &TableAccess, context: &ExecContext) ->
 pub(crate) fn may_read_tables(expr: &Expr) -> bool {
     let mut found = false;
     expr.walk(&mut |part| {
+        // The first of these ids is that of IMMUTABLE routines.
         found |= matches!(part, Expr::Call { function, .. } if FunctionId::ROUTINES[1..].contains(function));
     });
     found
@@ -125,6 +126,7 @@ pub async fn compute(
     Ok(())
 }
 
+/// Whether an UPDATE neither assigns nor changes the column `at`. `update` has the old row and the assigned columns, or `None` for INSERT.
 fn is_untouched(at: usize, row: &[Datum], update: Option<(&[Datum], &[usize])>) -> bool {
     update
         .is_some_and(|(old, assigned)| !assigned.contains(&at) && is_identical(&old[at], &row[at]))

@@ -76,6 +76,7 @@ impl<'a> Stopwatch<'a> {
 }
 
 impl Drop for Stopwatch<'_> {
+    /// Restores the read counters of the enclosing call, and adds the reads of this call to them.
     fn drop(&mut self) {
         let reads = &self.context.open.txn.counted_reads;
         if let (Some(inner_reads), Some(outer)) = (reads.take(), &mut self.outer) {

@@ -42,6 +42,7 @@ struct Coverage<'a> {
 }
 
 impl Coverage<'_> {
+    /// Checks that the reads, the target table and the assigned columns of a statement have requirements.
     fn root(&mut self, root: &PlanRoot) -> Result<(), SqlError> {
         let none: &[Subquery<PhysicalPlan>] = &[];
         let (query, subqueries) = match root {
@@ -104,6 +105,8 @@ impl Coverage<'_> {
         Ok(())
     }
 
+    /// Fails unless a scan and its lock have requirements. Adds the missing ones of its columns, for each role that reads the table.
+    /// `is_carried` is set in the join of a change. That reads unused columns, too, so none is added.
     fn scan(&mut self, scan: &TableScan, is_carried: bool) -> Result<(), SqlError> {
         let table = &*scan.table;
         let reads = Operation::AnyColumn(privilege::SELECT);

@@ -74,6 +74,7 @@ impl PlanState {
         Ok(())
     }
 
+    /// Marks the expressions as not repeatable if the transaction has written since its `write_count` was `count`.
     fn note_writes_since(&self, count: u64) {
         self.ctes
             .have_written

@@ -101,6 +101,7 @@ pub(crate) fn access_of(
     }
 }
 
+/// Runs an INSERT, without its statement triggers. `known` is the table access that the plan keeps, if it has one.
 pub(crate) async fn insert(
     plan: &InsertPlan,
     known: Option<&Rc<TableAccess>>,
@@ -161,6 +162,7 @@ pub(crate) async fn update(
     Ok(changed)
 }
 
+/// Updates locked rows and adds them to `changed`. Each comes with the wider row that the assignments read.
 async fn update_rows(
     plan: &UpdatePlan,
     access: &Rc<TableAccess>,
@@ -327,6 +329,7 @@ pub(crate) async fn change(
         }
     };
     if let Some(table) = table {
+        // The timing 0 means AFTER.
         trigger::fire_statement(table, 0, &root.events(), &run.context).await?;
     }
     if let Some((actual, watch)) = counted.map(|measurement| *measurement) {
@@ -339,6 +342,7 @@ pub(crate) async fn change(
 /// Runs a statement with changes in WITH. All its parts read as of one command. A change runs when its rows are first read.
 /// The others run at the end, the last one first, as in PostgreSQL.
 pub(crate) async fn change_all(run: &PlanState) -> Result<(&'static str, Changed), SqlError> {
+    // Writers record the keys of changed rows in this set, so that only one part of the statement changes each row.
     run.context.nesting.replaced.replace(Some(BTreeSet::new()));
     let done = change(&run.plan.root, None, run).await?;
     for (number, _) in run.plan.changes.iter().rev() {

@@ -103,6 +103,7 @@ pub(crate) async fn check_new(
     Ok(())
 }
 
+/// Locks the key prefix of each group. A table whose storage this transaction has created has no other writers, and needs no locks.
 async fn lock_groups(
     access: &TableAccess,
     index: &IndexDescriptor,
@@ -160,6 +161,7 @@ async fn newest_conflict(
     let group = &new[..group_width(index)];
     let all = Span::prefix(access.index_prefix(index, group).into());
     let place: Key = access.index_prefix(index, new).into();
+    // Scan backward and then forward from the place of the new entry. Of disjoint ranges, the nearest one on each side is enough.
     let rows_max = if is_disjoint(access, index) { 1 } else { limit::SCAN_ROWS_MAX };
     for (start, end, reverse) in [(all.start, place.clone(), true), (place, all.end, false)] {
         let mut left = (start < end).then_some(Span { start, end });
@@ -187,6 +189,7 @@ fn is_disjoint(access: &TableAccess, index: &IndexDescriptor) -> bool {
         && index.columns.iter().all(|key| !key.descending)
 }
 
+/// Returns a forward scan of a span of an index, without locks. `prefix` has the values of the first keys, which select the shards.
 fn request(
     access: &TableAccess,
     index: &IndexDescriptor,

@@ -68,6 +68,7 @@ impl ExpandOp {
                     found = true;
                     let end = row.len() + call.width;
                     row.extend(values);
+                    // A column beyond those of the function is true in each of its rows.
                     row.resize(end, Datum::Bool(true));
                 }
                 None => {

@@ -150,6 +150,7 @@ impl<'a> RowFinder<'a> {
             } else {
                 locked(source, subqueries, rows, self.access, self.lock, run).await?
             };
+            // `None` means that a row has changed before it was locked. The portion is then read again at a later timestamp, if possible.
             match rows {
                 None if !is_first && is_read_committed(run) => return Err(TxnError::Changed.into()),
                 None if is_first => {
@@ -223,6 +224,7 @@ async fn rows_to_change(
     }
 }
 
+/// Finds and locks all rows of a scan that satisfy the conditions. Repeats the scan if a changed row cannot be evaluated again by itself.
 async fn scanned(
     source: &ModifySource,
     access: &Rc<TableAccess>,
@@ -303,6 +305,7 @@ async fn locked(
             match found {
                 Some(found) if found.has_version(old.version) => out.push((old, wide)),
                 _ if !is_read_committed(run) || open.txn.has_moved(&old.key) => return Ok(None),
+                // At READ COMMITTED the newest version of a changed row is tested again, and a deleted row is skipped.
                 Some(found) => {
                     let row = Box::pin(decoded(access, found, run.command, &run.context)).await?;
                     if run.passes(source.condition.as_ref(), &row.values).await? {

@@ -211,6 +211,7 @@ fn moved(
     Ok((Datum::Int8(value.saturating_add(offset)), value.checked_add(offset).is_some()))
 }
 
+/// Returns `key` plus or minus the offset of a RANGE frame, for types other than integers. A null key stays null.
 fn moved_exactly(
     key: &Datum,
     offset: &Datum,

@@ -57,6 +57,7 @@ pub(crate) struct RowSearch {
 }
 
 impl RowSearch {
+    /// Evaluates the ranges of a search. It becomes a table scan if a round of more than `keys_max` keys for each range narrows nothing.
     pub(crate) async fn new(
         keys: &KeySearch,
         keys_max: usize,
@@ -74,6 +75,7 @@ impl RowSearch {
         Ok(search)
     }
 
+    /// Adds the ranges of one part of the search, and returns its test. Records their numbers in `parts`, for EXPLAIN ANALYZE.
     async fn add(
         &mut self,
         keys: &KeySearch,
@@ -87,6 +89,7 @@ impl RowSearch {
         Ok(test)
     }
 
+    /// Adds the ranges that `keys` reads. Returns the test for which of them must contain a row.
     fn test_of<'a>(
         &'a mut self,
         keys: &'a KeySearch,
@@ -125,6 +128,8 @@ impl RowSearch {
         })
     }
 
+    /// Adds the ranges of a query in an inverted index, and returns its test.
+    /// `index` and `key` are the positions of the index and of its key.
     fn add_terms(
         &mut self,
         query: &TermQuery,

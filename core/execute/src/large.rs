@@ -72,6 +72,7 @@ pub async fn restore(
 }
 
 /// As [`restore`], for one row.
+/// `how` has the needed columns, and the command as of which the values are read. An empty list means all columns.
 #[inline]
 pub(crate) async fn restore_one(
     access: &TableAccess,

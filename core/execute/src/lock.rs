@@ -115,6 +115,7 @@ impl LockOp {
         Ok(())
     }
 
+    /// Runs the query and locks up to `wanted` of its rows. After the inner error, the query must run again.
     async fn run_once(
         &self,
         wanted: usize,
@@ -235,6 +236,7 @@ impl Operator for LockOp {
                 return Ok(None);
             }
             for table in &self.tables {
+                // This fails in a read-only transaction, also if there is no row to lock.
                 lock_mode(table.lock, &table.access.descriptor, run)?;
             }
             let (skip, give) = limits(self.limit.as_ref(), self.offset.as_ref(), run).await?;

@@ -22,6 +22,7 @@ impl Memo {
         !self.has_hits && UNUSED_MAX <= self.results.len()
     }
 
+    /// Returns the rows that are kept for identical parameters. Equal ones are not enough: `1.0` and `1.00` can give different results.
     pub(crate) fn get(&mut self, parameters: &[Datum]) -> Option<&Vec<Row>> {
         if self.is_off() {
             return None;

@@ -31,6 +31,7 @@ struct Chosen<'a> {
     new: Vec<(&'a MergeAction, Row)>,
 }
 
+/// Runs a MERGE. Repeats the join if a target row has changed before it was locked. `known` is the table access that the plan keeps.
 pub(crate) async fn merge(
     plan: &MergePlan,
     known: Option<&Rc<TableAccess>>,
@@ -109,6 +110,7 @@ async fn choose<'a>(
     let end = first + plan.source.table.columns.len();
     for wide in rows {
         run.context.tick(1).await;
+        // The id of the target row follows its columns. It is null if no target row matches.
         let target = wide.get(end).and_then(named_row);
         let mut found = None;
         for action in plan.actions.iter().filter(|action| action.matched == target.is_some()) {
@@ -117,6 +119,7 @@ async fn choose<'a>(
                 break;
             }
         }
+        // An action without an event is DO NOTHING.
         let Some(action) = found.filter(|action| action.event.is_some()) else { continue };
         let Some(row) = target else {
             chosen.new.push((action, wide));
@@ -133,6 +136,7 @@ async fn choose<'a>(
     Ok(chosen)
 }
 
+/// Performs the chosen actions, first those for matched rows and then the inserts. The matched rows must be locked.
 async fn perform(
     plan: &MergePlan,
     chosen: Chosen<'_>,

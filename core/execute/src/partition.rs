@@ -46,6 +46,7 @@ pub(crate) fn holder(
     found.map(|partition| access_in(&catalog, partition)).ok_or_else(changed_in_use)
 }
 
+/// Whether a key belongs to this table. Each key begins with the id of its table.
 pub(crate) fn stores(table: &TableDescriptor, key: &Key) -> bool {
     key.0.starts_with(&table.id.0.to_be_bytes())
 }
@@ -80,6 +81,7 @@ pub(crate) async fn destination(
     Ok(access)
 }
 
+/// Returns the OID of the partition directly below a table that accepts a row. Fails with 23514 if there is none.
 async fn part_for(
     access: &TableAccess,
     partitioning: &Partitioning,

@@ -136,6 +136,7 @@ impl PlanFacts {
         }
     }
 
+    /// Returns the plan of a bound statement. `needs` shows whether policies or security barriers hide rows from it.
     fn optimize(&self, bound: bind::BoundStatement, needs: &PlanAccess) -> Plan {
         let has_policies = needs.has_policies;
         // Estimates must not reveal the values of hidden rows.
@@ -376,6 +377,7 @@ fn bind_and_optimize(
     // Derive the properties that decide how the statement runs.
     let may_read_target = !plan.changes.is_empty()
         || plan.root.target().is_some_and(|target| {
+            // A STABLE or VOLATILE routine may read any table. A target that is named twice is also read.
             Some('i') < names.volatility.get()
                 || 1 < tables.iter().filter(|id| **id == target.id).count()
         });
@@ -450,6 +452,7 @@ struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
+    /// Returns `found` unchanged. Records each use of a table, and the name of the first view.
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {
             self.tables.borrow_mut().push(table.id);
@@ -535,6 +538,7 @@ impl Names for Recorder<'_> {
         Ok(())
     }
 
+    /// Returns the role, and records that the plan depends on it.
     fn current_role(&self) -> u32 {
         *self.needs.borrow_mut().role.insert(self.facts.role)
     }
@@ -550,6 +554,7 @@ impl Names for Recorder<'_> {
     }
 }
 
+/// Returns the table that a statement writes, or that of a query which is only a scan with an optional projection.
 fn table_of(root: &PlanRoot) -> Option<&Rc<TableDescriptor>> {
     match root {
         PlanRoot::Query(PhysicalPlan::Scan(scan)) => Some(&scan.table),

@@ -218,6 +218,8 @@ pub(crate) async fn rows_of(
     Ok(all)
 }
 
+/// Reads the row whose primary key has these values. The result is empty if there is none, or if it fails the filter of the scan.
+/// With `whole`, the columns that the scan does not need are decoded, too. Their large values stay references.
 async fn fetch(
     scan: &TableScan,
     access: &TableAccess,

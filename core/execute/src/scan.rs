@@ -305,6 +305,7 @@ impl Scanner {
         }
     }
 
+    /// Chooses whether later rows are first decoded only in the columns of the filter. `is_selective` means that it removes most rows.
     fn choose_decoding(&mut self, is_selective: bool) {
         let filter = self.filter.as_ref().filter(|_| is_selective && self.covering.is_none());
         self.filter_columns =
@@ -316,6 +317,7 @@ impl Scanner {
         self.access.decode_some(row, wanted)
     }
 
+    /// Loads the large values of the needed columns into the first rows, up to a limit of bytes. Returns the number of these rows.
     async fn restore(&self, rows: &mut [Found], run: &PlanState) -> Result<usize, SqlError> {
         let needed = Vec::from_iter(
             (0..self.access.decoder.width())
@@ -324,6 +326,7 @@ impl Scanner {
         super::large::restore(&self.access, rows, &needed, run.context.reader(run.command)).await
     }
 
+    /// Returns the next stored rows of a step, before the filter. `Skip`, `Nearest` and `Search` return none and only queue further steps.
     async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {
         // A step reads one batch. Its unread rest returns to the front of the queue.
         match step {
@@ -450,6 +453,7 @@ impl Scanner {
         self.missed = self.missed.saturating_add(rows_max);
     }
 
+    /// Reads the rows to which entries of an index refer, with the lock of the scan. An index-only scan gets the entries themselves.
     async fn rows_of(
         &self,
         index: IndexId,

@@ -28,6 +28,7 @@ pub(crate) fn key_value(value: &Datum, ty: &DataType) -> Option<Datum> {
 /// The end of a range in one or more columns, and whether the range includes it.
 pub(crate) type KeyBound = Option<(SmallVec<[Datum; 1]>, bool)>;
 
+/// Evaluates one end of a range. `None` is an open end. `tail` has values of the following key columns, which count up to the first NULL.
 pub(crate) async fn bound(
     bound: Option<&RangeBound>,
     run: &PlanState,

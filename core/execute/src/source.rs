@@ -55,6 +55,7 @@ impl Operator for ScanOp {
             };
             let rows = scanner.next_values(run).await?;
             if rows.is_none() && BATCH_ROWS < scanner.decoded.get() {
+                // This requests an analysis of the table if the scan has found far more rows than expected.
                 let statistics = &run.context.services.common.statistics;
                 statistics.observe(self.scan.table.oid, scanner.decoded.get() as f64);
             }

@@ -25,6 +25,7 @@ pub(crate) async fn lock_rows(
     }
     let mut order = Vec::from_iter(0..keys.len());
     let mut all = vec![None; keys.len()];
+    // The first four bytes of a key are the id of its partition. The keys of each partition are locked together.
     let table = |at: &usize| keys[*at].0.first_chunk::<4>();
     order.sort_by_key(table);
     for group in order.chunk_by(|a, b| table(a) == table(b)) {

@@ -81,6 +81,7 @@ impl Subqueries {
         for (subquery, (once, _)) in self.all.iter().zip(&mut self.once) {
             let Some(slot) = subquery.slot.filter(|_| once.is_none()) else { continue };
             let mut value = Box::pin(computed(subquery, &Datum::Null, once, run)).await?;
+            // For IN, the parameter is an array of the values of the first column.
             if let SubqueryKind::Compare { by_fields, .. } = subquery.kind {
                 let first = |row: &Row| match &row[0] {
                     Datum::Record(record) if by_fields => record.values[0].clone(),
@@ -217,6 +218,7 @@ async fn computed(
     let by_fields = matches!(kind, SubqueryKind::Compare { by_fields: true, .. });
     if once.is_none() {
         let mut rows = depended_on(subquery, run).await?;
+        // `decisive_rows` needs sorted rows for its binary search, with those that contain NULL at the end.
         if is_membership(kind) {
             let is_open = |row: &Row| has_null(&row[0], by_fields);
             let order = |a: &Row, b: &Row| (is_open(a), a).cmp(&(is_open(b), b));
@@ -244,6 +246,7 @@ async fn depended_on(
     rows_of(&subquery.plan, enough, run).await
 }
 
+/// Returns the value of a subquery with these rows. `left` is the `x` of `x = ANY (SELECT …)`. Only a comparison uses it.
 fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlError> {
     let first = |row: &Row| row.first().cloned().unwrap_or(Datum::Null);
     match kind {
@@ -268,6 +271,7 @@ fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlEr
 
 /// Evaluates `left op ANY (rows)` or `left op ALL (rows)`. The result is NULL if a comparison with NULL could change
 /// it.
+/// With `by_fields`, records are compared field by field, as in `(a, b) IN (SELECT …)`.
 fn compared(op: CompareOp, all: bool, by_fields: bool, left: &Datum, rows: &[Row]) -> Datum {
     let mut unknown = false;
     for row in rows {

@@ -93,6 +93,7 @@ fn restrictions(filter: Option<&Expr>) -> impl Iterator<Item = (usize, Operand<'
     parts.iter().filter_map(restriction)
 }
 
+/// Evaluates the values to which a condition restricts a column of a view. Only columns of type `oid` or `name` are used.
 /// Returns `None` if the values cannot be computed. The filter then reports the error.
 async fn wanted(
     view: &View,
@@ -259,6 +260,7 @@ impl KeyPassing {
     }
 
     /// Returns the operators of both sides.
+    /// Reads ahead in the first side. Its keys are passed to the other side only if it ends within the limits of rows and bytes.
     pub(crate) async fn start(
         &self,
         sides: [&PhysicalPlan; 2],

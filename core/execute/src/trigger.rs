@@ -29,6 +29,7 @@ pub fn has_any(table: &Rc<TableDescriptor>, context: &ExecContext) -> bool {
 }
 
 /// Prepares a statement for the triggers of a table.
+/// Allows them to change rows, and records the table as in use by the statement.
 pub fn prepare(table: &Rc<TableDescriptor>, context: &ExecContext) {
     if has_any(table, context) {
         context.allow_nested_writes();
@@ -56,6 +57,7 @@ pub async fn fire_statement(
 
     let mut order =
         [TriggerKind::INSERT, TriggerKind::UPDATE, TriggerKind::DELETE, TriggerKind::TRUNCATE];
+    // AFTER triggers have the timing 0, and fire in the opposite order.
     if timing == 0 {
         order.reverse();
     }
@@ -81,6 +83,7 @@ fn is_due(table: &TableDescriptor, kind: u8, context: &ExecContext) -> bool {
     let nesting = &context.nesting;
 
     if kind & TriggerKind::BEFORE == 0 {
+        // Remove the statement triggers that an earlier change has queued, because they are queued again. Only row triggers have rows.
         nesting.events.borrow_mut().retain(|due| {
             (due.table.oid, due.event) != (table.oid, kind)
                 || due.old.is_some()
@@ -110,6 +113,7 @@ pub fn fire<'a>(
             let has_column = event != TriggerKind::UPDATE
                 || trigger.columns.is_empty()
                 || assigned.iter().any(|at| trigger.columns.contains(&table.columns[*at].id));
+            // The mode is that of `pg_trigger.tgenabled`: `A` always fires, `R` only in a replica session, and `O` only in others.
             if !trigger.enabled
                 || trigger.kind.0 & (TriggerKind::BEFORE | TriggerKind::ROW | event) != kind
                 || !has_column

@@ -59,6 +59,7 @@ impl<'a> VectorSearch<'a> {
     }
 
     /// Returns the keys of up to `count` rows, the nearest one first. Returns none if the graph is of no use.
+    /// With `is_exact`, all points of the graph are compared.
     pub(crate) async fn keys(
         self,
         value: &Datum,
@@ -189,6 +190,7 @@ impl<'a> VectorSearch<'a> {
         Ok(batch.resume)
     }
 
+    /// Reads the rows with these keys in the snapshot, and returns the points of those that belong to the index.
     async fn points_at(&self, keys: &[Key]) -> Result<Vec<(Key, VectorPoint)>, SqlError> {
         let keys = self.table.routed(keys.to_vec())?;
         let locking = Locking { mode: LockMode::None, wait: self.context.facts.wait };

@@ -206,6 +206,7 @@ impl<'a> TableWriter<'a> {
         constraints::compute(&self.access, self.context, row, update).await.map(|()| true)
     }
 
+    /// Runs or queues the row triggers of an event. A `kind` without BEFORE means AFTER. Returns false if a trigger has rejected the row.
     async fn fire(
         &self,
         kind: u8,
@@ -231,6 +232,7 @@ impl<'a> TableWriter<'a> {
         .await
     }
 
+    /// Keeps the old and the new row, in this order, for the transition tables of the table that the statement names.
     #[inline]
     fn capture(&self, event: u8, rows: [Option<&[Datum]>; 2]) -> Result<(), SqlError> {
         let named = &self.named().descriptor;
@@ -315,6 +317,7 @@ impl<'a> TableWriter<'a> {
         self.insert_checked(row).await
     }
 
+    /// Inserts a row that has passed `check`. Records it for foreign keys and publications, and queues its AFTER triggers.
     async fn insert_checked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         if self.refers {
             self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
@@ -340,10 +343,12 @@ impl<'a> TableWriter<'a> {
         self.put_new(row, key, hash, bytes).await
     }
 
+    /// Returns the key of a new row and its routing hash. A table without a primary key gets a generated row id.
     fn new_key(&self, row: &[Datum]) -> Result<(Key, u16), SqlError> {
         self.access.row_key(row, || self.context.services.next_rowid())
     }
 
+    /// Writes a new row with its large values and index entries. `bytes` is its encoding, and `hash` selects its shard.
     async fn put_new(
         &mut self,
         row: &[Datum],
@@ -452,6 +457,7 @@ impl<'a> TableWriter<'a> {
     }
 
     /// Deletes a row whose BEFORE triggers have fired.
+    /// `kind` is `Move` if the row goes to another partition. The result is always true, because AFTER triggers cannot reject a row.
     async fn remove(&mut self, old: &OldRow, kind: WriteKind) -> Result<bool, SqlError> {
         self.check_unchanged(old, "deleted").await?;
         self.publish(Some(old), None).await?;
@@ -527,6 +533,8 @@ impl<'a> TableWriter<'a> {
         self.flush_writes().await
     }
 
+    /// Adds a write to the unsent ones. If `seen` is set, the commit fails unless the key still has this version.
+    /// `tag` identifies the index in the error for a duplicate key.
     fn push(
         &mut self,
         index_ref: IndexRef,
@@ -559,12 +567,14 @@ impl<'a> TableWriter<'a> {
     async fn flush_if_full(&mut self) -> Result<(), SqlError> {
         work::charge(work::WRITE);
         self.context.pause_if_spent().await;
+        // If many new values of foreign keys have accumulated, check them now. With changes in WITH, another part may still add their rows.
         if self.refers && !self.context.nesting.has_parts() {
             check_early(&self.access.descriptor, self.context).await?;
         }
         self.flush_batch().await
     }
 
+    /// Sends the collected writes if they fill a batch. A writer of many new rows tries to append them to the shards.
     async fn flush_batch(&mut self) -> Result<(), SqlError> {
         if self.refusals.is_some() {
             return if self.is_batch_full() { Box::pin(self.append()).await } else { Ok(()) };
@@ -587,6 +597,7 @@ impl<'a> TableWriter<'a> {
 }
 
 impl Drop for TableWriter<'_> {
+    /// Discards unsent writes, so that no later statement sends them. They remain if the statement has failed before `finish`.
     fn drop(&mut self) {
         if 0 < self.unsent {
             self.context.discard_writes();

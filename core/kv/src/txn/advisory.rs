@@ -85,6 +85,7 @@ impl Counts {
         }
     }
 
+    /// Counts one more acquisition. `call` is the number of the session's call, which `roll_back_to` compares.
     fn add(&mut self, kind: AdvisoryKind, compartment: Compartment, call: u64) {
         match kind {
             AdvisoryKind { shared, in_transaction: false } => {
@@ -288,6 +289,7 @@ impl AdvisoryLocks {
         Ok(())
     }
 
+    /// Asks the leader for a lock until it is granted or `wait` is over. Each request waits for a part of that time.
     async fn acquire(
         self: &Rc<Self>,
         txn: &Transaction,
@@ -373,6 +375,7 @@ impl AdvisoryLocks {
         .await;
     }
 
+    /// Applies `change` to the counts of each lock, and reports the locks that have become weaker or free to the leader.
     async fn reduce(self: &Rc<Self>, change: impl Fn(&mut Counts)) {
         let mut changed = Vec::new();
         self.held.borrow_mut().retain(|key, counts| {
@@ -496,6 +499,8 @@ impl AdvisoryLocks {
     }
 
     /// Sends the session's locks and a change to the leader.
+    /// `txn` is the transaction that asks for a lock, if there is one. `from` supplies its age and its number of replays.
+    /// Without a `change`, the request only reports or confirms the locks.
     async fn send(
         self: &Rc<Self>,
         from: TxnRef,
@@ -593,6 +598,7 @@ impl TxnSource {
         !join_all(reports).await.contains(&false)
     }
 
+    /// Reports the locks of the sessions of all cells to the leader of `term`, and then that the report of this node is complete.
     async fn report_all(&self, term: u64) {
         // After a failure, the next heartbeat repeats the report.
         if !self

@@ -77,6 +77,7 @@ impl Transaction {
         Ok(())
     }
 
+    /// Gets a timestamp and reads at it, in one request. Without a response to the read, the statement must send it itself.
     async fn begin_and_get(
         &self,
         shard: ShardId,
@@ -144,12 +145,14 @@ impl Transaction {
         self.state.borrow().buffer.get(key).is_some()
     }
 
+    /// Moves to the granted timestamp before `begin_statement` is called. Keeps the key, mode and response for `take_read_ahead`.
     fn begin_ahead(&self, grant: Grant, read: Option<(Key, LockMode, Box<ShardResponse>)>) {
         let at = self.begin_at(grant);
         self.state.borrow_mut().ahead = Some(Box::new(ReadAhead { at, read, has_begun: false }));
     }
 
     /// Whether a statement that begins has its timestamp already.
+    /// Returns `true` only once for each such timestamp, so that the next statement gets a new one.
     pub(super) fn uses_read_ahead(&self) -> bool {
         let ahead = &mut self.state.borrow_mut().ahead;
         ahead.as_mut().is_some_and(|ahead| !std::mem::replace(&mut ahead.has_begun, true))

@@ -126,6 +126,7 @@ impl WrittenKeys {
             keys_in_span.filter(|(_, written)| at <= *written).map(|(key, _)| key.clone()),
         );
         keys.dedup();
+        // The list is complete only for writes above `from`.
         (self.from < at).then_some(keys)
     }
 }
@@ -138,6 +139,8 @@ impl Transaction {
         shards.map(|shard| (shard, map.hashes(shard).unwrap_or(HashRange::ALL))).collect()
     }
 
+    /// Sends a read without locks to all shards that overlap `hashes`, at once. Returns each shard with its hashes and its response.
+    /// `request` selects the kind of read. `rows_max` is divided among the shards, and is 0 for requests that return no rows.
     async fn ask_shards(
         &self,
         index_ref: IndexRef,

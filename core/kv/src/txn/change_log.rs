@@ -100,6 +100,7 @@ impl RecordedCommit {
     fn decode(found: &Found) -> Result<Self, CodecError> {
         let (summary, tail) = from_versioned(format::RECORDED_COMMIT, &found.row)?;
         let mut key = Reader::new(&found.key.0);
+        // Skip the ids of the table, the index and the database.
         key.take(12)?;
         let at = Timestamp(key.u64()?);
         let hash = key.u16()?;
@@ -160,6 +161,7 @@ impl RecordedCommit {
 impl Transaction {
     /// Waits for the commits that readers of the log have pushed repeatedly. Call it after the transaction has got its timestamp.
     pub async fn await_pushed_commits(&self, database: u32) {
+        // Those commits hold this lock in shared mode. The savepoint only serves to release it as soon as it is granted.
         let savepoint = self.savepoint_count();
         self.set_savepoint();
         self.lock_change_log(database, LockMode::Exclusive, knob::request_timeout()).await;

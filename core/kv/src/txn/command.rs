@@ -104,12 +104,14 @@ pub(super) struct ReadPoint {
 
 impl State {
     /// Whether a command finds only the transaction's own rows in a table.
+    /// This applies to a table that was created after the snapshot. A bulk load may have given its rows earlier timestamps.
     pub(super) fn hides(&self, index_ref: IndexRef, command: CommandNumber) -> bool {
         !self.late_tables.is_empty()
             && command != CommandNumber::NEWEST
             && self.late_tables.contains(&index_ref.table)
     }
 
+    /// Returns what a command reads. One that is not open, such as `NEWEST`, reads at the present timestamp and finds all batches.
     pub(super) fn read_point(&self, command: CommandNumber) -> ReadPoint {
         let commands = &self.buffer.commands;
         match commands.position(command).map(|at| &commands.open[at]) {

@@ -72,6 +72,7 @@ impl Transaction {
         result
     }
 
+    /// Runs a commit that may need requests to shards, and ends the transaction with any result.
     async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {
         PanicSite::Commit.pass();
 
@@ -186,6 +187,8 @@ impl Transaction {
         if held? { Ok(at) } else { Err(TxnError::Serialization("a row that was locked changed")) }
     }
 
+    /// Commits a transaction whose writes are all in one share, which is one request to one shard. Returns the commit timestamp.
+    /// If the shard pushes an attempt, or an unanswered one has not succeeded, it tries again at a later timestamp.
     async fn commit_in(&self, share: Share) -> Result<Timestamp, TxnError> {
         let mut attempt = self.attempt(share);
         let locked = self.state.borrow().locked_floor;
@@ -261,6 +264,7 @@ impl Transaction {
         let shard = share.shard;
         let sends_all = state.sends_locks_to(shard);
         let is_related = |other| self.source.router.cache().map().are_related(other, shard);
+        // At SERIALIZABLE, `holds_until` refreshes the reads instead.
         let check_locks = sends_all && self.options.isolation != Isolation::Serializable;
         let locked = state.locked.iter().filter(|(key, locked)| {
             let is_needed = match locked.purpose {
@@ -312,6 +316,7 @@ impl Transaction {
         );
     }
 
+    /// Sends one attempt, and repeats it while it waits for locks. `Tried::Lost` means that the attempt may have succeeded.
     async fn try_commit(&self, attempt: &Attempt) -> Result<Tried, TxnError> {
         self.assert_confirmed(attempt.at);
         let mut may_wait = self.state.borrow().locked.is_empty();
@@ -395,11 +400,13 @@ impl Transaction {
     }
 
     /// Returns a new commit timestamp of at least `floor` at which all reads are valid.
+    /// `catalog` is set if the commit changes the catalog. The oracle then delays other grants, so that no reader pushes the commit.
     pub(super) async fn commit_timestamp(
         &self,
         floor: Timestamp,
         catalog: bool,
     ) -> Result<Timestamp, TxnError> {
+        // A commit with records for the change log needs a timestamp for each of their positions. Others need one.
         let count = self.begin_recorded_attempt().await;
         let hold = catalog.then_some(self.id);
         self.delay_readers().await?;
@@ -485,6 +492,7 @@ impl Transaction {
         }
     }
 
+    /// Fails if a row of a user table has changed although this transaction has locked it against writers. That lock was lost.
     async fn confirm_row_locks(&self) -> Result<(), TxnError> {
         let is_row = |_: &State, _: &Key, locked: &Locked| {
             locked.excludes_writers

@@ -56,6 +56,7 @@ impl Transaction {
         Ok(DetachedTxn { id: self.id, shards })
     }
 
+    /// Returns what each data shard must protect until the detached transaction ends. Each shard with spilled rows has an entry.
     fn guards(&self) -> Result<BTreeMap<ShardId, Guards>, TxnError> {
         let state = self.state.borrow();
         if LOCKS_MAX < state.locked.len() {
@@ -70,6 +71,7 @@ impl Transaction {
         let map = self.source.router.cache().map();
         // Without writes, its place in the serial order is the commit that detaches it. That commit checks its reads.
         if self.options.isolation == Isolation::Serializable && !guards.is_empty() {
+            // These arguments select all reads.
             for (shard, reads) in state.reads.stale(Timestamp::MAX, |_, _| false) {
                 for shard in map.successors(shard) {
                     guards
@@ -80,6 +82,7 @@ impl Transaction {
                 }
             }
         }
+        // A key with a spilled version of this transaction needs no lock, because that version excludes other writers.
         for (key, lock) in state.locked.iter().filter(|(_, lock)| lock.seen != Some(OWN_VERSION)) {
             for shard in map.successors(lock.shard) {
                 guards.entry(shard).or_default().1.push((key.clone(), lock.token));

@@ -74,6 +74,7 @@ enum Refusal {
 }
 
 impl Transaction {
+    /// Commits several shares atomically, and returns the commit timestamp. Each share is one part: writes of one shard.
     pub(super) async fn commit_in_parts(&self, shares: Vec<Share>) -> Result<Timestamp, TxnError> {
         for share in &shares {
             // The shards release the intents of a transaction that is not reported as running.
@@ -168,6 +169,8 @@ impl Transaction {
         Ok(Vec::new())
     }
 
+    /// As `prepare`, for the parts at the positions `pieces`, which are sent at the same time.
+    /// After an error it asks the shard whether the part is prepared, unless a refusal has already decided the attempt.
     async fn prepare_some(
         &self,
         attempt: &Attempt,

@@ -68,6 +68,7 @@ pub fn block_rows(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, CodecError> {
     let mut reader = Reader::new(split_version(format::BACKUP_BLOCK, block)?.1);
     let mut rows = Vec::new();
     while !reader.is_empty() {
+        // The shard adds 4 bytes to a key, and the timestamp in a block of changes adds 8.
         let key = reader.blob(limit::KEY_BYTES_MAX + 12)?;
         let value = reader.blob(limit::ENTRY_BYTES_MAX)?;
         if key.len() < 12 {

@@ -74,6 +74,7 @@ impl TxnSource {
     }
 
     /// Asks the leader, and once more if the shard has another one after a failure.
+    /// Returns `None` if no other node leads all the shards, if no page arrives, or if the page does not advance beyond `body.from`.
     async fn fetch_page(&self, body: &FragmentBody) -> Option<FragmentPage> {
         let mut failed = self.node;
         for _ in 0..2 {

@@ -118,6 +118,7 @@ impl Transaction {
         self.timestamp().await?;
         let clock = self.source.router.clock();
         let until = clock.now().mono + knob::vacuum_reports_wait();
+        // Wait until the nodes have reported that they need no version from before this transaction, or until the time is over.
         let up_to = loop {
             let Horizon { unused, .. } = self.source.report_horizon().await?;
             if self.start().previous() <= unused || until <= clock.now().mono {

@@ -80,6 +80,7 @@ impl Transaction {
         rerouted(async || self.read_in_shards(index_ref, keys, locking, command).await).await
     }
 
+    /// One attempt of `read_routed`, with the present shard map.
     async fn read_in_shards(
         &self,
         index_ref: IndexRef,
@@ -102,6 +103,7 @@ impl Transaction {
                 others.place_into(&mut found, versions)?;
             }
         }
+        // In a table that was created after the snapshot, the command finds only the transaction's own rows.
         if self.state.borrow().hides(index_ref, command) {
             found.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
         }
@@ -122,6 +124,7 @@ impl Transaction {
 
     /// Whether the rows of tables are in several shards.
     pub fn has_several_shards(&self) -> bool {
+        // One of the shards is the system shard.
         2 < self.source.router.cache().map().shards().len()
     }
 

@@ -108,9 +108,11 @@ impl Listener {
         if has_news { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// Queues the notification at position `at` from the session `process`, if this session listens on its channel.
     fn offer(&self, at: Timestamp, process: u32, notification: &Rc<Notification>) {
         let channels = self.channels.borrow();
         let start = channels.get(&notification.channel);
+        // Skip positions from before `LISTEN`, except those whose transactions had not reported their outcome then (`open`).
         if start.is_none_or(|start| at <= start.last && !start.open.contains(&at)) {
             return;
         }
@@ -219,6 +221,7 @@ impl Notifier {
         }
     }
 
+    /// Passes the notifications after the position `after` to the listeners of their databases. Reports possible losses for the log.
     fn deliver(&self, after: Timestamp, news: NotificationNews) {
         if self.term.replace(news.term) != news.term {
             self.report(format!(

@@ -40,6 +40,7 @@ impl Reads {
         self.begin_era();
     }
 
+    /// Makes all existing marks invalid. A mark is a position in `pieces`, so it is wrong once earlier pieces are removed or joined.
     fn begin_era(&mut self) {
         self.marked = 0;
         self.era = self.era.wrapping_add(1);
@@ -234,6 +235,7 @@ impl LockedTables {
     }
 
     /// Keeps the reads of the locked tables. Call it before the read set is cleared.
+    /// Fenced tables are skipped, because the commit need not check their reads.
     pub(super) fn keep(&mut self, reads: &Reads) {
         if !self.tables.is_empty() {
             reads.copy_to(&mut self.reads, |table| {

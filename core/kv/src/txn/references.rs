@@ -173,6 +173,7 @@ impl Transaction {
         Box::pin(rerouted(async || self.check_references(to).await)).await
     }
 
+    /// One attempt of `referenced_keys_hold`, with the present shard map.
     async fn check_references(&self, to: Timestamp) -> Result<bool, TxnError> {
         // Group the referenced keys that are not yet checked up to `to`, and that the commit itself does not check.
         let mut others: BTreeMap<(ShardId, u32, u32), (IndexRef, Vec<Key>)> = BTreeMap::new();
@@ -214,6 +215,7 @@ impl Transaction {
     }
 
     /// Whether keys exist at a timestamp. Locks them again, in case that the lock was lost.
+    /// Also returns `false` if another transaction holds a conflicting lock, because that one may remove the key.
     async fn exist_at(
         &self,
         shard: ShardId,

@@ -199,6 +199,7 @@ impl Router {
         polled
     }
 
+    /// Starts to time a request for the trace of the running statement. Returns `None` if the statement is not traced.
     fn step(&self, shard: ShardId, body: &RequestBody) -> Option<Box<OpenStep<'_>>> {
         let log = self.steps.borrow().clone().filter(|log| log.is_on.get())?;
         let name = match body {
@@ -334,6 +335,7 @@ impl Router {
         self.calls.try_scan(read, visit)
     }
 
+    /// Executes a request on this node. Returns `None` if this node is not the cached leader, or if it would have to wait.
     fn send_here(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
         let here = self.cache.leader(request.shard) == Some(self.node);
         if here { self.calls.try_call(request) } else { None }

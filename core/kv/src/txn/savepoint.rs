@@ -139,6 +139,7 @@ impl Transaction {
     /// Removes a savepoint and the later ones. Writes and locks stay.
     pub fn release_savepoint(&self, savepoint: usize) {
         let State { buffer, savepoints, spill, .. } = &mut *self.state.borrow_mut();
+        // `incomplete` is the number of savepoints before the first write that a failed spill has lost.
         spill.incomplete = spill.incomplete.map(|level| level.min(savepoint));
         buffer.release_savepoint(savepoint);
         savepoints.starts.truncate(savepoint);
@@ -162,7 +163,9 @@ impl Transaction {
             let Some(start) = savepoints.starts.get(savepoint) else { return Ok(()) };
             *changes_catalog = start.changes_catalog;
             journal.clone_from(&start.journal);
+            // Writes that a failed spill has lost no longer matter if they were all made after this savepoint.
             spill.incomplete = spill.incomplete.filter(|level| *level <= savepoint);
+            // The last spilled batch that stays, if there are later ones to abort.
             Some(start.last_batch).filter(|kept| *kept < spill.last)
         };
         if let Some(kept) = kept {
@@ -179,6 +182,7 @@ impl Transaction {
                 &mut *self.state.borrow_mut();
             let lock_requests = savepoints.lock_requests;
             let Some(start) = savepoints.starts.get_mut(savepoint) else { return };
+            // There is nothing to release if no lock was requested since the savepoint, or since the last call for it.
             if std::mem::replace(&mut start.lock_requests, lock_requests) == lock_requests {
                 return;
             }
@@ -187,6 +191,7 @@ impl Transaction {
             let mut last = |shard: &ShardId| {
                 *known.entry(*shard).or_insert_with(|| last_in(&start.last_locks, *shard, &map))
             };
+            // The tokens of a shard ascend. So a lock with a token above `last` was taken after the savepoint.
             locked_tables.truncate(start.locked_tables);
             locked_tables.definitions.take_if(|lock| last(&SYSTEM_SHARD) < lock.token);
             locked.retain(|_, lock| lock.token <= last(&lock.shard));

@@ -66,6 +66,7 @@ impl Transaction {
         Box::pin(rerouted(async || self.scan_shards(&request, command).await)).await
     }
 
+    /// One attempt of `scan_as_of`: reads the stored rows, merges the buffered writes into them, and cuts the batch to its size.
     async fn scan_shards(
         &self,
         request: &ScanRequest,

@@ -331,6 +331,7 @@ impl TxnSource {
         let clock = self.router.clock();
         let asked = clock.now().mono;
         let end = clock.now().mono + knob::catalog_lease();
+        // A node without peers can pass the newest version to its cells. Otherwise, or if that fails, the leases must expire.
         let announce = async {
             let grant = match self.cells.is_storage() {
                 true => self.oracle.try_grant(Timestamp::ZERO)?,

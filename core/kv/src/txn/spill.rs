@@ -105,6 +105,7 @@ impl Transaction {
     }
 
     /// Returns the timestamp of a new batch.
+    /// `level` is the number of savepoints before its writes. Open commands from the number `end` on find the batch.
     async fn begin_batch(
         &self,
         Layer { level, end }: Layer,
@@ -122,9 +123,11 @@ impl Transaction {
     /// Stores a batch without rows. The shard then has a record of the transaction, which its marker needs.
     async fn write_empty_batch(&self, shard: ShardId, at: Timestamp) -> Result<(), TxnError> {
         self.may_lock_in(shard);
+        // The range of timestamps is empty, so nothing is undone.
         self.ask_spill(shard, SpillBody::Undo { txn: self.as_ref(), above: at, up_to: at }).await
     }
 
+    /// Stores the writes of a share as provisional versions at `at`. `level` is the number of savepoints before them.
     /// Returns `false` if the batch needs a later timestamp.
     async fn write_batch(
         &self,
@@ -198,6 +201,7 @@ impl Transaction {
 
     /// Aborts the batches above a timestamp.
     pub(super) async fn undo_batches(&self, above: Timestamp) -> Result<(), TxnError> {
+        // Until all shards have answered, the writes count as incomplete. So the transaction cannot continue after a failure.
         let (shards, up_to, incomplete) = {
             let spill = &mut self.state.borrow_mut().spill;
             (spill.shards.clone(), spill.last, spill.incomplete.replace(0))

@@ -89,6 +89,8 @@ impl TxnSource {
     }
 
     /// Chooses the timestamp of the next stale transactions.
+    /// It is the newest one of this node that the most advanced replica of each shard can read. There may be none.
+    /// A replica on this node is preferred, unless it lags by more than `knob::stale_own_lag_max_ms`.
     pub fn choose_snapshot(&self) {
         let StaleReads { grants, reports, snapshot, .. } = &mut *self.common.stale.lock();
         let map = self.router.cache().map();
@@ -135,6 +137,7 @@ impl TxnSource {
                 .find(|(_, asked)| is_within(*asked, age_max.min(knob::stale_unclosed_age_max())))
         };
         let taken = closed.or_else(unclosed);
+        // Without a result the transaction reads the newest state. Later ones must then use none of the present timestamps.
         let above_all = || grants.front().map(|(_, asked)| *asked + Duration::from_nanos(1));
         stale.floor = taken.map(|(_, asked)| asked).or_else(above_all).unwrap_or(floor);
         taken.map(|(grant, _)| grant)

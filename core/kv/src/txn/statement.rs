@@ -145,6 +145,7 @@ impl Transaction {
         Ok(self.get_as_of(request, command).await?.pop().flatten())
     }
 
+    /// One attempt of `get_as_of`. Each shard of the route is asked for all keys that the buffer does not supply.
     async fn get_from_shards(
         &self,
         request: &GetRequest,
@@ -165,6 +166,7 @@ impl Transaction {
                 .await?;
             others.place_into(&mut rows, versions)?;
         }
+        // In a table that was created after the snapshot, the command finds only the transaction's own rows.
         if self.state.borrow().hides(request.index_ref, command) {
             rows.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
         }
@@ -213,6 +215,7 @@ impl Transaction {
         Box::pin(rerouted(async || self.lock_in_shards(&request, command).await)).await
     }
 
+    /// One attempt of `lock`. The keys that the buffer does not supply are locked in each shard of the route.
     async fn lock_in_shards(
         &self,
         request: &GetRequest,
@@ -324,6 +327,7 @@ impl Transaction {
 
     /// Returns the shard and the timestamps for a read of one key. Returns `None` if the transaction has written the
     /// key itself or has no timestamp yet.
+    /// Also returns `None` if the route is no single hash, the transaction is not active, or the table is newer than the snapshot.
     fn target_now(
         &self,
         index_ref: IndexRef,
@@ -490,6 +494,7 @@ impl Transaction {
     }
 
     /// Sends a locking request again and again until the locks are granted or `wait` is over.
+    /// It also sends reads without locks. `body` builds the request from the time that this one may wait.
     pub(super) async fn ask_waiting(
         &self,
         shard: ShardId,

@@ -281,6 +281,7 @@ impl Transaction {
         Ok(())
     }
 
+    /// Whether no other transaction has written to the catalog between the first lock of the schema changes and `to`.
     async fn is_catalog_unchanged(
         &self,
         DefinitionLock { from, spans, .. }: DefinitionLock,
@@ -291,6 +292,7 @@ impl Transaction {
         Ok(to <= from || self.refresh_spans(SYSTEM_SHARD, spans.collect(), to).await?)
     }
 
+    /// Takes the lock that all schema changes share, without waiting. Returns `None` if another transaction has a conflicting mode.
     async fn try_common_lock(&self, mode: LockMode) -> Result<Option<LockToken>, TxnError> {
         match self.common_lock(mode, LockWait::No).await {
             Err(TxnError::LockTimeout) => Ok(None),
@@ -388,6 +390,7 @@ impl Transaction {
         self.lock_at(self.timestamp().await?, key, lock, wait).await.map(drop)
     }
 
+    /// Locks a key of `TABLE_LOCKS` in the system shard, by a locking read at `at`. Returns the token that identifies the lock.
     async fn lock_at(
         &self,
         at: Timestamp,
@@ -420,6 +423,7 @@ impl Transaction {
     }
 
     /// Closes a table on all nodes and waits for the transactions that use it.
+    /// `from` is the weakest use that is excluded. Fails with `LockTimeout` if users remain at `until`.
     async fn await_users(
         &self,
         table: TableId,
@@ -446,6 +450,7 @@ impl Transaction {
             self.name_blockers(users).await.map(|()| false)
         };
         router.ask_nodes(close, judge).await?;
+        // An empty list withdraws the report of the wait.
         if named { self.name_blockers(Vec::new()).await } else { Ok(()) }
     }
 

@@ -181,6 +181,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// Counts a read for EXPLAIN ANALYZE. `is_request` is `false` for a read from the cache.
     #[inline]
     pub(super) fn count_read(&self, shard: ShardId, is_request: bool) {
         if let Some(counts) = &mut *self.counted_reads.borrow_mut() {
@@ -320,6 +321,8 @@ impl Transaction {
         Ok(at <= now)
     }
 
+    /// Makes a granted timestamp that of the next statement, and returns it. Open commands keep their earlier timestamp.
+    /// The read set is cleared without a check. Only the reads of locked tables are kept for the commit.
     pub(super) fn begin_at(&self, grant: Grant) -> Timestamp {
         let mut state = self.state.borrow_mut();
         if state.start == Timestamp::ZERO {
@@ -349,6 +352,7 @@ impl Transaction {
         if known == Timestamp::ZERO { self.begin_statement().await } else { Ok(known) }
     }
 
+    /// Fails unless the transaction accepts statements: its commit has not begun, it has not ended, and no spill is incomplete.
     pub(super) fn active(&self) -> Result<(), TxnError> {
         let state = self.state.borrow();
         match state.phase {
@@ -424,6 +428,8 @@ impl Transaction {
         self.refresh_but(to, |_, _, _| false).await
     }
 
+    /// As `refresh`, but also skips the reads that `but` selects by their span and the timestamp up to which they are valid.
+    /// Returns `false` if a row has changed. Otherwise the checked reads count as valid up to `to`.
     async fn refresh_but(
         &self,
         to: Timestamp,

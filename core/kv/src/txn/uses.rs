@@ -175,6 +175,7 @@ impl TableUses {
         closed.insert(table, Closed { by, from, number });
     }
 
+    /// Returns the transactions other than `by` whose use of a table is `from` or stronger, in ascending order.
     fn users(&self, table: TableId, from: TableUse, by: TxnId) -> Vec<TxnId> {
         let uses = self.uses.borrow();
         let stands = |tables: &Tables| found(tables, table).is_some_and(|what| from <= what);

@@ -104,6 +104,7 @@ impl Transaction {
         Ok(())
     }
 
+    /// Locks the keys of inserts, and fails with `Duplicate` if one has a live row. Returns the version of each that the commit expects.
     async fn check_free(&self, inserts: Vec<&RowWrite>) -> Result<BTreeMap<Key, Expect>, TxnError> {
         // Group the inserts by shard and index, so that each group is read together.
         let mut groups: BTreeMap<(ShardId, u32, u32), Vec<&RowWrite>> = BTreeMap::new();
@@ -245,6 +246,8 @@ impl Transaction {
             || state.locked.get(key).is_some_and(|locked| locked.seen == Some(OWN_VERSION))
     }
 
+    /// Adds writes to the buffer. `checked` has the versions that `check_inserts` has found, which the commit expects.
+    /// For `InsertLocked`, the commit expects the version that was found when the key was locked.
     fn buffer_all(
         &self,
         writes: Vec<RowWrite>,
@@ -268,6 +271,7 @@ impl Transaction {
         Ok(())
     }
 
+    /// Fails with `DiskFull` if disk space is short and the operation adds rows. `adds_rows` is called only if space is short.
     pub(super) fn check_space(&self, adds_rows: impl FnOnce() -> bool) -> Result<(), TxnError> {
         match &*self.source.lack_of_space.borrow() {
             Some(reason) if adds_rows() => Err(TxnError::DiskFull(reason.clone())),

@@ -206,6 +206,7 @@ impl Binder<'_> {
         self.apply_hook(&mut chosen, &mut args)?;
         let mut exprs = self.cast_arguments(&chosen, args)?;
         if kind.is_ordered_set() {
+            // The value in WITHIN GROUP was bound last, but is the first argument of the accumulator.
             exprs.rotate_right(1);
             chosen.args.rotate_right(1);
         }
@@ -323,6 +324,7 @@ fn sort_key(item: &OrderItem, expr: Expr) -> SortKey {
 }
 
 /// Applies [`add_dependent_columns`] to the keys that all grouping sets have. Each set gets the new keys.
+/// `used` are the columns that the query reads after the grouping. Returns the OIDs of the tables whose primary key it relies on.
 fn add_dependent_keys(
     scope: &Scope,
     grouping: &mut GroupKeys,
@@ -403,6 +405,7 @@ struct Regroup<'a> {
 }
 
 impl Regroup<'_> {
+    /// Replaces the keys, aggregates and GROUPING calls in `expr` by their results. Fails with 42803 for a column that is not grouped.
     fn convert(&self, expr: &mut Expr) -> Result<(), SqlError> {
         if let Some(at) = self.keys.iter().position(|key| key == expr) {
             *expr = Expr::Column(at);

@@ -28,6 +28,7 @@ pub(super) fn arranged<'a>(
             _ => None, // another argument
         });
         used += usize::from(given.is_some());
+        // The defaults belong to the last parameters, so they are counted from the end.
         let default = def.defaults.iter().nth_back(def.names.len() - 1 - at);
         let default = default.map(|text| Literal::String((*text).to_owned()));
         let default = default.map(|value| Expr { kind: ExprKind::Literal(value), position });

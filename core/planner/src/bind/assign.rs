@@ -130,6 +130,7 @@ fn check_generated(column: &ColumnDescriptor) -> Result<(), SqlError> {
 
 impl Binder<'_> {
     /// Returns a column of the target with some elements replaced.
+    /// `ordinal` is its position in the table, and `place` that in the target, which may be a view. `assigned` describes `row`.
     fn with_elements<'e>(
         &mut self,
         table: &TableDescriptor,

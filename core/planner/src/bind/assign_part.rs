@@ -64,6 +64,8 @@ impl Binder<'_> {
     }
 
     /// Returns the arguments of `assign` for one step into a value of a type.
+    /// The first argument marks the kind of step: a record of nulls for a field, an empty array for an array, `true` for `hstore`,
+    /// and an `int2` for a geometric value. The subscripts of `jsonb` have no mark.
     fn step_arguments(
         &mut self,
         ty: &DataType,
@@ -88,6 +90,7 @@ impl Binder<'_> {
         for part in step {
             match part {
                 ColumnPart::Index(index) => {
+                    // If any dimension is a slice, `[n]` means `[1:n]`.
                     args.extend(is_slice.then(|| number(1)));
                     args.push(self.assigned_bound(Some(&**index), ty)?);
                 }
@@ -101,6 +104,8 @@ impl Binder<'_> {
         Ok(args)
     }
 
+    /// Binds a subscript of a value of type `within`. A missing bound, as in `a[:2]`, becomes the constant `false`.
+    /// It is a text key for `hstore`, and for `jsonb` unless it is a number (category `N`).
     fn assigned_bound(
         &mut self,
         bound: Option<&ast::Expr>,
@@ -142,6 +147,7 @@ pub(super) fn part_type(
     steps(parts).try_fold(ty.clone(), |ty, step| inner_type(&ty, step, name))
 }
 
+/// Returns the type of the part of `ty` that one field or one run of subscripts selects. `name` is only for errors.
 fn inner_type(ty: &DataType, step: &[ColumnPart], name: &Name) -> Result<DataType, SqlError> {
     let refusal =
         |field: &Name| format!("cannot assign to field \"{field}\" of column \"{name}\" because");

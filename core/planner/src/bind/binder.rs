@@ -359,6 +359,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Adds a subquery to the level and returns an expression for its value.
+    /// `outer` has the slot and the value of each outer column that it reads. `source` is its syntax tree, if it has one.
     pub(super) fn add_subquery(
         &mut self,
         kind: SubqueryKind,
@@ -402,6 +403,7 @@ impl<'a> Binder<'a> {
         Ok(())
     }
 
+    /// Replaces each subquery in `expr` by an `Expr::Deferred`, and adds its plan to `self.detached` once.
     fn detach_part(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
         budget::step();
         let Expr::Subquery(at) = *expr else {
@@ -419,6 +421,7 @@ impl<'a> Binder<'a> {
         }
         subquery.operands().try_for_each(|operand| self.detach_part(operand))?;
         let is_volatile = subquery.plan.has_expr(Expr::is_volatile);
+        // The first operand is usually a column of `Apply` that identifies the row. Without that operator, a constant takes its place.
         let row = Expr::constant(if is_volatile { Datum::Null } else { Datum::Int8(0) });
         let operands =
             [row].into_iter().chain(subquery.operands().map(|operand| operand.clone())).collect();

@@ -147,6 +147,7 @@ impl Binder<'_> {
     ) -> Vec<Candidate> {
         let schema = call.name.schema().map(|schema| schema.text.as_str());
         let count = types.len();
+        // A function of an extension must be installed. In `unaccent('dict', x)` the literal is a `regdictionary`, and not `text`.
         let visible = all.iter().filter(|def| {
             self.sees(def.oid, schema)
                 && (def.oid != UNACCENT_BY_TEXT || types.first() != Some(&DataType::Unknown))
@@ -221,6 +222,7 @@ impl Binder<'_> {
         all.iter().copied().filter(|def| home(def) == Some(schema.text.as_str())).collect()
     }
 
+    /// Whether a name has no schema, or one with built-in functions. The schema in a stored text is not checked again.
     pub(super) fn can_be_built_in(&self, name: &ObjectName) -> bool {
         name.schema()
             .is_none_or(|schema| self.resolver.is_stored() || self.has_built_ins(&schema.text))

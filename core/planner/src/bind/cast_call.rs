@@ -93,6 +93,7 @@ impl Binder<'_> {
             .then_some((ty, to))
     }
 
+    /// Whether a call has only plain positional arguments, and no routine is recorded for it in a definition.
     fn may_be_cast(&self, call: &FunctionCall) -> bool {
         let is_named =
             call.args.iter().any(|argument| matches!(argument.kind, ExprKind::Named { .. }));

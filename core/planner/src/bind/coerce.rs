@@ -38,6 +38,7 @@ impl Binder<'_> {
             return self.defined_cast(cast, value, to, context).map(Some);
         }
         if !can_cast(&value.ty, to, context) {
+            // Without a cast, the row of a table may still convert to the row type of its parent.
             return Ok(self.parent_row(&value, to));
         }
         if value.ty.oid() == to.oid() && to.typmod() == -1 && !matches!(to, DataType::Row(_)) {
@@ -149,6 +150,7 @@ pub(super) fn cast_to(
         _ => None, // computed
     };
     let is_named = names_object(&expr);
+    // An untyped literal is read as by an explicit cast, unless that could truncate it, as `varchar(3)` would.
     let cast_expr = Expr::Cast {
         expr: Box::new(expr),
         from: ty.clone(),
@@ -158,6 +160,7 @@ pub(super) fn cast_to(
     let zone = Zone::default();
     let surroundings = EvalContext::new(&zone);
     let folded = if is_named { cast_expr } else { const_fold(cast_expr, &surroundings) };
+    // A cast that fails is not folded. Repeat it to report the error now, if it would fail in every session.
     if let (Expr::Cast { explicit, .. }, Some(datum)) = (&folded, &literal)
         && is_session_independent(to)
         && ty == DataType::Unknown

@@ -96,6 +96,8 @@ impl Binder<'_> {
         Ok(KeyRule((!rule.is_null()).then(|| Box::new((rule, ty.clone())))))
     }
 
+    /// Returns the argument of `SORT_KEY` for a type: a text for strings, or a row with the rule of each field.
+    /// Returns NULL if the values can be compared without a key.
     fn rule(
         &self,
         collation: &Collation,
@@ -195,6 +197,7 @@ impl Binder<'_> {
     }
 
     /// Fails with 42P21 if the second term of a recursive query changes a collation.
+    /// `all` means UNION ALL. Without it, a nondeterministic collation fails with 0A000.
     pub(super) fn check_recursive_collations(
         &self,
         cte: &Cte,

@@ -22,6 +22,7 @@ use shardforge_value::types::DataType;
 const LOWER: u32 = 870;
 const INITCAP: u32 = 872;
 
+/// Returns a call that changes the case by the rules of a locale. `function` is the OID of `lower`, `upper` or `initcap`.
 fn change_case(value: Expr, function: u32, locale: &CollationDefinition) -> Expr {
     let how = [Datum::Oid(function), Datum::Bool(locale.is_icu), Datum::Bool(locale.is_turkic())];
     let args = [value].into_iter().chain(how.map(Expr::constant)).collect();
@@ -64,6 +65,7 @@ pub(super) fn representative(key: &Expr) -> Option<Aggregate> {
 impl Binder<'_> {
     /// Returns the further argument that gives a routine the collation of its parameters and variables, if it needs one.
     pub(super) fn collation_argument(&self, collation: &Collation) -> Option<Expr> {
+        // The collations between these two OIDs, such as "C", sort by bytes. They matter only if the database's default does not.
         let least =
             if self.default_collation.is_some() { DEFAULT_COLLATION + 1 } else { FIRST_LOCALE };
         oid_of(collation).filter(|oid| least <= *oid).map(|oid| Expr::constant(Datum::Oid(oid)))

@@ -296,6 +296,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Fails with 42P21 if the collations in a key of a clause conflict.
+    /// A conflict at position 0, such as one that `outside` returns, passes. It fails in `locale` if an operation needs the collation.
     pub(super) fn check_agreement(&self, collation: &Collation) -> Result<(), SqlError> {
         let Some(&Derivation::Conflict(both, position @ 1..)) = collation.as_deref() else {
             return Ok(());
@@ -318,6 +319,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Returns the definition of the collation of a string. Fails with 42P22 if it has none for the operation `what`.
+    /// Returns `None` for a built-in collation that sorts by bytes, such as "C", and for a default that does so.
     pub(super) fn locale(
         &self,
         collation: &Collation,

@@ -30,6 +30,7 @@ pub(super) fn comparable(expr: &Expr) -> Expr {
     form
 }
 
+/// Moves an expression out, and leaves a placeholder without a meaning.
 fn taken(expr: &mut Expr) -> Expr {
     replace(expr, Expr::Column(0))
 }
@@ -213,6 +214,7 @@ fn elements(array: &Expr) -> Option<Vec<Expr>> {
     (!all.is_empty()).then_some(all)
 }
 
+/// Returns `left op item` for all items, joined by AND if `all` is set and by OR otherwise.
 fn with_each(op: CompareOp, left: &Expr, items: Vec<Expr>, all: bool) -> Expr {
     connective(all, items.into_iter().map(|right| compare(op, left.clone(), right)).collect())
 }

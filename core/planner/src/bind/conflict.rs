@@ -133,6 +133,7 @@ impl Binder<'_> {
     }
 
     /// Returns the positions of the unique indexes on exactly these columns, in any order.
+    /// `predicate` is the WHERE of the conflict target, which a partial index needs. Fails with 42P10 if no index fits.
     fn indexes_on(
         &mut self,
         table: &Rc<TableDescriptor>,
@@ -217,6 +218,7 @@ impl Binder<'_> {
         table: &Rc<TableDescriptor>,
         update: &ConflictUpdate,
     ) -> Result<BoundConflictUpdate, SqlError> {
+        // Require UPDATE, and check the policies on the existing row. The flag is true only for MERGE.
         self.protect_action(table, privilege::UPDATE, false)?;
         let width = table.columns.len();
         let mut excluded = self.target_scope(table, Some(&Name::new("excluded", true, 0)), width);
@@ -248,6 +250,7 @@ impl Binder<'_> {
     }
 }
 
+/// Returns the positions of the wanted indexes. Skips the invalid ones, whose build has not finished.
 fn chosen(table: &TableDescriptor, is_wanted: impl Fn(&IndexDescriptor) -> bool) -> Vec<usize> {
     let indexes = table.indexes.iter().enumerate();
     indexes

@@ -133,6 +133,7 @@ fn implied(op: &str, operands: [&Typed; 2], position: u32) -> Mention {
     MentionKind::ImpliedOperator(op.to_owned(), operands.map(Typed::declared_oid)).at(position)
 }
 
+/// Returns the key under which a definition records an operator that its text spells out.
 fn written(op: &str, position: u32) -> Mention {
     MentionKind::Operator(op.to_owned()).at(position)
 }
@@ -259,6 +260,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Returns the operators or casts that a mention can mean. A stored text has only the one that it has recorded.
+    /// `find` searches the catalog for any other text. A new definition may be limited to the OIDs that its `Definer` lists.
     fn visible<D: DefinedObject>(
         &self,
         mention: &Mention,
@@ -286,6 +288,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Returns the user-defined operator for some types, unless a built-in one fits as well.
+    /// `mention` is the key under which a stored text has recorded its operator. Also returns `None` if the choice is ambiguous.
     fn operator_for(
         &self,
         op: &str,
@@ -335,6 +338,7 @@ impl<'a> Binder<'a> {
             self.resolver.is_stored()
                 || !built_in.any(|def| is_same(def.args) && self.sees(def.oid, None))
         });
+        // For an exact match, an operand without a type is assumed to have the type of the other one.
         let known = types.iter().find(|ty| **ty != DataType::Unknown).unwrap_or(&DataType::Unknown);
         let assumed: Vec<_> = types
             .iter()
@@ -450,6 +454,7 @@ impl<'a> Binder<'a> {
         let position = mention.position;
         self.require_schema(&operator_name(op, position), &operator.schema)?;
         self.record_object(mention, operator.oid);
+        // The operands are copied below, so their size counts against the statement's budget.
         shardforge_base::budget::steps(
             operands
                 .iter()

@@ -106,6 +106,7 @@ impl Spelling<'_> {
     }
 
     /// Returns a token with marks for its operators, or `None` if none of them needs its schema.
+    /// A mark holds the schema and the symbol of an operator outside of the search path. `with_schemas` then rewrites the marked text.
     fn marked(
         self,
         stored: &StoredSql,

@@ -259,6 +259,7 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::DUPLICATE_ALIAS, message).at(name.position));
         }
         let mut scope = self.target_scope(table, Some(name), first);
+        // Two columns follow those of the table: a marker that is null if this version does not exist, and the version's stamp.
         let marker = first + table.columns.len();
         scope.set_origin(ColumnOrigin::Version(marker + 1));
         let level = self.level();
@@ -268,6 +269,7 @@ impl Binder<'_> {
             {
                 level.computed[at] = only_if(Expr::Column(marker), level.computed[at].clone());
             }
+            // With `merged`, only a qualified name such as `old.a` finds the column.
             level.scope.columns.push(ScopeColumn {
                 merged: true,
                 presence: Presence::Marked(marker),
@@ -278,6 +280,7 @@ impl Binder<'_> {
     }
 
     /// Binds RETURNING over the columns in scope, which are among the first `width`.
+    /// The output also has the conditions of WITH CHECK OPTION. It is `None` if there are neither items nor such conditions.
     pub(super) fn returning_items(
         &mut self,
         table: &Rc<TableDescriptor>,
@@ -290,6 +293,7 @@ impl Binder<'_> {
 
         // Add the old and new versions of the row to the scope. Their columns follow the first `width`.
         for version in versions {
+            // Column `width` is the stamp of the row. Each version then has the table's columns, a marker and its own stamp.
             self.add_version(
                 table,
                 version,

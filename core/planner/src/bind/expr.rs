@@ -113,6 +113,7 @@ impl Binder<'_> {
         Ok(boolean(expr, position))
     }
 
+    /// Binds `$number`. In the body of an inlined routine it becomes the argument of the call.
     pub(super) fn parameter(&mut self, number: u32, position: u32) -> Result<Typed, SqlError> {
         let index = number as usize - 1;
         if let Some(value) = self.inlined.as_ref().and_then(|call| call.argument(number, position))
@@ -166,17 +167,24 @@ impl Binder<'_> {
                     let table_oid = column.table_oid;
                     let attnum = column.attnum;
                     let rules = column.rules;
+                    // If a routine's stored body is bound to be shown, record the text that refers to this column now.
+                    // A name with a schema (three or four parts) needs it, because the table may have left that schema.
+                    // So does a name in a statement that changes a table, because that table may have new or renamed columns.
                     self.respell(names, || {
                         self.present_name(column, depth)
                             .filter(|_| 2 < names.len() || self.sees_target())
                     });
                     let collation = column.collation.clone();
+                    // Require SELECT on the column, and let a new view depend on it.
                     self.note_column(table_oid, attnum);
+                    // A new expression over a table, such as a CHECK, stores the column's number so that it survives a rename.
                     self.record_column(names, depth, Some(attnum));
                     let mut value = self.found(depth, index, ty, position);
+                    // USING has given the column a type that differs from the one in the row.
                     if let Some(cast_column) = cast {
                         value = Typed::new(cast_column.value(value.expr), cast_column.ty, position);
                     }
+                    // The value keeps the column's collation, and its domain or precision (`rules`).
                     return Ok(value.collated(collation).ruled(rules));
                 }
                 Lookup::Ambiguous => {
@@ -211,6 +219,8 @@ impl Binder<'_> {
         (!self.is_in_body() || self.levels.iter().any(is_there)).then_some(schema.text.as_str())
     }
 
+    /// Returns the value of column `index` of level `depth`. A column of an outer level becomes a parameter.
+    /// Records its first mention outside of an aggregate, for the position of the error "must appear in the GROUP BY clause".
     pub(super) fn found(
         &mut self,
         depth: usize,
@@ -242,6 +252,7 @@ impl Binder<'_> {
         Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(database.position))
     }
 
+    /// Returns the error for a name that no level has. For `SELECT t.a FROM t AS x`, its hint proposes the alias.
     fn unknown_column(&self, names: &[Name], position: u32) -> SqlError {
         match names {
             [_] => self.no_column(names, position),
@@ -272,6 +283,7 @@ impl Binder<'_> {
         }
     }
 
+    /// Binds `operand::ty` without the precision or domain of the type. Some `ARRAY[…]` operands are cast item by item.
     pub(super) fn cast(
         &mut self,
         operand: &ast::Expr,

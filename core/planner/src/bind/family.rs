@@ -14,6 +14,7 @@ use shardforge_base::error::SqlError;
 
 impl Binder<'_> {
     /// Returns the family of a table, or `None` if it has no children.
+    /// A family is one descriptor for the rows of a table and of all its descendants. A definition gets `None`.
     pub(super) fn family(
         &self,
         table: &Rc<TableDescriptor>,
@@ -77,6 +78,7 @@ impl Binder<'_> {
 
 impl Scope {
     /// Converts the scope of a table to that of its family.
+    /// The last column of the family is `tableoid`. The row id for locks follows it.
     pub(super) fn add_family(&mut self, family: &Rc<TableDescriptor>, alias: &str) {
         self.columns.iter_mut().for_each(|column| column.is_required = false);
         self.columns.extend(

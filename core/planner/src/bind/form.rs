@@ -102,6 +102,7 @@ impl Binder<'_> {
         let Some(name) = &clauses.returning else { return Ok(default) };
         let ty = self.data_type(name)?;
         let is_json = matches!(ty, DataType::Json | DataType::Jsonb);
+        // `format` is `Some` for FORMAT JSON, and true if ENCODING follows. Category `P` has the pseudo-types, and `X` has `unknown`.
         let refused = match clauses.format {
             _ if matches!(ty.category(), b'P' | b'X') && !matches!(ty, DataType::Row(_)) => {
                 "returning pseudo-types is not supported in SQL/JSON functions"

@@ -31,6 +31,7 @@ fn jsonb(text: &str) -> Expr {
 }
 
 /// Returns an object or an array of values.
+/// `options` are: whether it is an object, ABSENT ON NULL, and WITH UNIQUE KEYS. In an object, keys and values alternate.
 fn built(options: [bool; 3], values: Vec<Typed>) -> Typed {
     let varies = values.iter().any(|value| is_stable(&value.ty, &DataType::Text));
     let args = options.map(flag).into_iter().chain(values.into_iter().map(|value| value.expr));
@@ -39,6 +40,8 @@ fn built(options: [bool; 3], values: Vec<Typed>) -> Typed {
 }
 
 /// Returns the call of [`FormFunction::JsonQuery`] for a value of type `ty`.
+/// `source` is the document, the path and the variables. `mode` is `exists`, `value`, or for JSON_QUERY's quotes `keep` or `omit`.
+/// The call returns a record of a status and the value. The status is 0 if ON EMPTY applies, 1 if ON ERROR does, and otherwise null.
 fn queried(source: [Expr; 3], mode: &str, clauses: &FormClauses, ty: &DataType) -> Expr {
     // Only `.datetime()` makes a path depend on the time zone.
     let is_fixed =
@@ -49,6 +52,7 @@ fn queried(source: [Expr; 3], mode: &str, clauses: &FormClauses, ty: &DataType) 
     let mut args = Vec::from(source);
     let wrapper = Expr::constant(Datum::Int4(clauses.wrapper.unwrap_or(0)));
     let empty = Expr::constant(Datum::array(row.clone(), Vec::new()));
+    // The flags are: catch errors, and fail if nothing is found. The empty array only passes the type of the record.
     args.extend([flag(!raises(1)), word(mode), wrapper, flag(raises(0)), empty]);
     FormFunction::JsonQuery.call_as(!is_fixed || is_stable(&DataType::Text, ty), args, &row)
 }
@@ -79,6 +83,7 @@ impl Binder<'_> {
     }
 
     /// Binds a value with the optional clause FORMAT JSON.
+    /// `format` is `None` without that clause, and otherwise whether ENCODING follows it.
     pub(super) fn json_input(
         &mut self,
         expr: &ast::Expr,
@@ -168,6 +173,7 @@ impl Binder<'_> {
             let values = values.collect::<Result<Vec<_>, _>>()?;
             (types_of(&values), built(options, values).expr)
         } else {
+            // An aggregate or a subquery first collects its rows in an array. `JsonCollect` converts that array.
             let rows = match kind {
                 FormKind::JsonArrayQuery => self.expr(&call.args[0])?,
                 _ => self.call(&collecting(call), position)?,
@@ -265,6 +271,7 @@ impl Binder<'_> {
         Ok(Typed::new(populated(truth, &returned), returned, position))
     }
 
+    /// Binds the value of `DEFAULT expr ON EMPTY` or `ON ERROR` as type `ty`. Fails with 42804 if it has a column or a subquery.
     fn json_default(&mut self, expr: &ast::Expr, ty: &DataType) -> Result<Expr, SqlError> {
         let value = self.expr(expr)?;
         if !value.expr.columns().is_empty() || expr.subquery_position().is_some() {

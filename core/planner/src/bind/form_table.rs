@@ -87,9 +87,11 @@ impl Binder<'_> {
         Ok((LogicalPlan::Project { input, exprs }, fields))
     }
 
+    /// Returns the call that finds the rows of `JSON_TABLE`. A row has the PASSING variables, then an item and its number for each path.
     fn json_rows(&mut self, table: &DocumentTable) -> Result<SetCall, SqlError> {
         let document = self.json_document(&table.document, &DataType::Jsonb)?.expr;
         let mut args = vec![document, self.json_variables(&table.passing)?, flag(table.raises)];
+        // `outer` is the index of the path around a NESTED path.
         for (path, outer) in &table.paths {
             args.extend([self.json_path(path)?, Expr::constant(Datum::Int8(*outer as i64))]);
         }
@@ -97,6 +99,7 @@ impl Binder<'_> {
         Ok(SetCall { function, args, width: 1 + 2 * table.paths.len() })
     }
 
+    /// Binds a column of `JSON_TABLE` as a query on the item of its path. The columns of `json_rows` begin at `first`.
     fn json_column(&mut self, column: &DocumentColumn, first: usize) -> Result<Typed, SqlError> {
         let clauses = &column.clauses;
         let position = column.name.position;
@@ -107,6 +110,8 @@ impl Binder<'_> {
         self.json_query(kind, source, column.path.as_ref().unwrap_or(&member), clauses)
     }
 
+    /// Returns the call that finds the rows of `XMLTABLE`. Its arguments are the path of the rows, the document, the namespaces,
+    /// and a mode and a path for each column. A column without a type is FOR ORDINALITY.
     fn xml_rows(&mut self, table: &DocumentTable) -> Result<SetCall, SqlError> {
         let text = |binder: &mut Self, expr| binder.xml_argument(expr, &DataType::Text, "XMLTABLE");
         let mut items = Vec::new();
@@ -140,6 +145,7 @@ impl Binder<'_> {
         Ok(SetCall { function, args, width: table.columns.len() })
     }
 
+    /// Casts the text in column `at` to the type of a column of `XMLTABLE`, and applies its DEFAULT and NOT NULL.
     fn xml_column(&mut self, column: &DocumentColumn, at: usize) -> Result<Typed, SqlError> {
         let ty = self.returned_type(&column.clauses, DataType::Text)?;
         let found = Typed::new(Expr::Column(at), DataType::Text, 0);

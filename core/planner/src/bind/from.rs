@@ -31,6 +31,7 @@ pub(super) fn locking_all(query: &Query, lock: RowLock) -> Query {
 
 impl Binder<'_> {
     /// Binds the items of FROM. The scope of the level then contains their columns.
+    /// `lock` returns the row lock, such as FOR UPDATE, that the query requests for the item with a name or alias.
     pub(super) fn bind_from_items(
         &mut self,
         items: &[TableRef],
@@ -74,6 +75,8 @@ impl Binder<'_> {
         Ok(plan.unwrap_or_else(LogicalPlan::one_row))
     }
 
+    /// Binds one item of FROM, and sets the scope of the level to its columns. `left` has the columns that LATERAL can read.
+    /// Returns its plan, and the parameter slot and the value of each column of `left` that it reads.
     #[allow(clippy::type_complexity)]
     pub(super) fn bind_from_item(
         &mut self,
@@ -90,6 +93,7 @@ impl Binder<'_> {
                     self.scan_descendants(&mut plan, alias_name)?;
                 }
                 self.address_scan(&mut plan);
+                // A partitioned table has no rows of its own, so ONLY gives it the condition FALSE.
                 let filter = if *only {
                     super::target::scanned(&plan).and_then(|table| super::target::only(table, true))
                 } else {
@@ -234,6 +238,7 @@ impl Binder<'_> {
             self.without_recursion("an outer join", |b| b.bind_from_item(item, lock, visible))?;
         let mut scope = std::mem::take(&mut self.level().scope);
         let width = plan.width();
+        // A table in `self.marked` gets a further column with TRUE. It distinguishes a missing row from a row of nulls.
         for column in scope.columns.iter_mut().filter(|column| column.presence == Presence::Always)
         {
             let is_marked = column.table.as_ref().is_some_and(|name| self.marked.contains(name));
@@ -247,6 +252,8 @@ impl Binder<'_> {
         Ok((plan, captures))
     }
 
+    /// Returns the conditions and the scope of a join with USING or NATURAL on the columns `shared`.
+    /// `width` is the number of columns of both sides. The merged columns that must be computed follow them.
     pub(super) fn merge(
         &mut self,
         shared: &[Name],
@@ -336,6 +343,7 @@ fn needs_no_cast(kind: JoinType, side_type: &DataType, common: &DataType) -> boo
 }
 
 /// Applies the aliases of a join to its columns.
+/// In `USING (a) AS s`, the alias names only the merged columns. In `(x JOIN y …) AS j`, it hides the names of both sides.
 pub(super) fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> {
     if let (Some(name), JoinConstraint::Using(shared)) = (&join.shared_alias, &join.constraint) {
         if scope.has_table(None, &name.text) {
@@ -477,6 +485,7 @@ pub(super) fn check_duplicates(
     let mut checked = None;
     let duplicate = right.columns.iter().find_map(|column| {
         let table = column.table.as_deref()?;
+        // Search only once for consecutive columns of one table.
         if checked.replace((table, &column.schema)) == Some((table, &column.schema)) {
             return None;
         }

@@ -93,6 +93,7 @@ impl Binder<'_> {
         Ok(None)
     }
 
+    /// Replaces the first `text` argument, which is a query, by a call that runs it and returns an array of its rows.
     fn query_argument(
         &mut self,
         candidate: &mut Candidate,
@@ -113,6 +114,8 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Converts the last argument to the JSON type of the result, and a key before it to text.
+    /// A `char(n)` key is not cast, because the cast would remove its padding.
     fn json_arguments(
         &mut self,
         candidate: &mut Candidate,

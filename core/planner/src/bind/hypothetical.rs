@@ -19,6 +19,7 @@ pub(super) fn is_hypothetical(call: &FunctionCall) -> bool {
 }
 
 impl Binder<'_> {
+    /// Binds a hypothetical-set aggregate as arithmetic on `count(…) FILTER (WHERE …)`.
     pub(super) fn hypothetical(
         &mut self,
         call: &FunctionCall,

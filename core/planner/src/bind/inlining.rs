@@ -64,6 +64,7 @@ impl InlinedCall {
     }
 
     /// As [`super::Names::variable`].
+    /// Finds the parameter in `name` or `routine.name`. Returns its position, the number of parts used, and that a column hides it.
     pub(super) fn variable(&self, names: &[Name]) -> Option<(usize, usize, NamePrecedence)> {
         let find = |name: &Name| {
             self.routine
@@ -81,6 +82,8 @@ impl InlinedCall {
     }
 }
 
+/// Whether the declaration of a routine permits inlining. It must be a short, non-volatile SQL function that returns a set.
+/// Its call must add nothing to its query, such as a test for nulls, another role, settings or the check of a domain.
 fn is_simple(routine: &RoutineDescriptor) -> bool {
     let options = &routine.options;
     options.returns_set

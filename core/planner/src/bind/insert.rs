@@ -57,6 +57,7 @@ impl Binder<'_> {
             Some(clause) => Some(self.on_conflict(&table, alias, clause)?),
             None => None,
         };
+        // With ON CONFLICT, the column after those of the table is true if the row existed.
         let existed = conflict.as_ref().map(|_| table.columns.len());
         self.level().scope = self.target_scope(&table, alias, 0);
         self.level().scope.set_origin(ColumnOrigin::Inserted(existed));
@@ -65,6 +66,7 @@ impl Binder<'_> {
         Ok((BoundRoot::Insert { table, source, conflict, returning }, fields))
     }
 
+    /// Binds the rows of VALUES, and returns each with a value for every column of the table. `targets` is from `target_columns`.
     pub(super) fn insert_values(
         &mut self,
         table: &Rc<TableDescriptor>,
@@ -120,6 +122,7 @@ impl Binder<'_> {
         Ok(out)
     }
 
+    /// Binds `INSERT … SELECT`, and returns a plan with all columns of the table. `targets` is from `target_columns`.
     fn insert_query(
         &mut self,
         table: &Rc<TableDescriptor>,
@@ -146,6 +149,7 @@ impl Binder<'_> {
                 *ty = part_type(ty, name, parts)?;
             }
         }
+        // The fields of a column such as `INTERVAL DAY TO HOUR` decide how a literal for it is read, so the query needs them.
         if types.contains(&DataType::Interval) {
             let ordinals = targets.iter().map(|at| self.target.ordinal(*at, "insert into").ok());
             self.target.inserted = ordinals
@@ -259,6 +263,8 @@ fn takes_value(
     }
 }
 
+/// Returns the positions of the listed columns in the target table or view. Without a list, returns all positions.
+/// Fails with 42701 for a repeated column, unless each mention assigns only a part, as in `(a[1], a[2])`.
 pub(super) fn target_columns(
     table: &TableDescriptor,
     binder: &Binder<'_>,
@@ -296,6 +302,8 @@ fn part_at(insert: &Insert, at: usize) -> Option<(&Name, &[ast::ColumnPart])> {
         .zip(insert.parts.get(at).map(Vec::as_slice).filter(|parts| !parts.is_empty()))
 }
 
+/// Fails with 42601 if there are too many values, or too few for an explicit list of columns.
+/// `position` is that of the first surplus value, or 0 for none.
 fn check_count(
     targets: usize,
     values: usize,

@@ -14,6 +14,7 @@ use shardforge_value::expr::Expr;
 
 impl Binder<'_> {
     /// Joins two plans. The scope contains the columns of both.
+    /// `lateral` has the parameter slot and the value of each left column that the right side reads.
     pub(super) fn join_on(
         &mut self,
         kind: JoinType,
@@ -45,6 +46,7 @@ impl Binder<'_> {
         Ok(LogicalPlan::Filter { input, predicate: condition.clone() }.trimmed(width))
     }
 
+    /// Builds a LEFT JOIN whose condition has subqueries, each computed on one side. The result has only the columns of both sides.
     fn left_join(
         &mut self,
         left: LogicalPlan,
@@ -54,6 +56,7 @@ impl Binder<'_> {
     ) -> LogicalPlan {
         let left_width = left.width();
         let width = left.width() + right.width();
+        // Take the subqueries out of the condition, which then reads them as columns from `width` on. Only the width of `pairs` matters.
         let pairs = LogicalPlan::Values { rows: Vec::new(), width };
         let mut all = match apply(pairs, &mut self.level().subqueries, &mut conjuncts(&mut on)) {
             LogicalPlan::Apply { subqueries, .. } => subqueries,
@@ -62,6 +65,7 @@ impl Binder<'_> {
         let are_left = of_left_row(&mut all, left_width, width);
         let mut of_left = Vec::new();
         let mut of_right = Vec::new();
+        // The position of each subquery among those of its side.
         let mut ranks = Vec::new();
         for (subquery, is_left) in all.into_iter().zip(&are_left) {
             let side = if *is_left { &mut of_left } else { &mut of_right };
@@ -81,6 +85,7 @@ impl Binder<'_> {
             }
         }
         let added = of_left.len();
+        // Maps a column to its place in the joined row: left columns, left subqueries, right columns, right subqueries.
         let place = |at: usize| match at.checked_sub(width) {
             None if at < left_width => at,
             None => at + added,

@@ -23,6 +23,7 @@ impl Binder<'_> {
         };
         let zone = Zone::utc();
         let context = EvalContext { style, ..EvalContext::new(&zone) };
+        // Try the conversion in UTC. Its error counts if the cast depends on neither time nor session, or is a specific one of class 22.
         let Err(error) = cast(text, from, to, *explicit, &context) else { return Ok(()) };
         let expr = expr.clone();
         let from = DataType::Text;

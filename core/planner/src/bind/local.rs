@@ -28,6 +28,7 @@ impl Locals {
         operand
     }
 
+    /// Moves an expression that `is_chosen` accepts into the locals, and leaves a reference to it.
     fn replace(&mut self, expr: &mut Expr, is_chosen: &dyn Fn(&Expr) -> bool) {
         match expr {
             // The fields are compared one by one, and a literal among them gets its type then.

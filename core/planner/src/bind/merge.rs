@@ -115,6 +115,7 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Binds one WHEN clause. `returns` is whether MERGE has RETURNING, so that the policies for SELECT apply to an inserted row.
     fn merge_action(
         &mut self,
         table: &Rc<TableDescriptor>,
@@ -122,6 +123,7 @@ impl Binder<'_> {
         returns: bool,
     ) -> Result<MergeAction, SqlError> {
         let condition = self.where_clause(clause.condition.as_ref())?;
+        // Require the privilege, and add the checks of the policies. `true` marks them as checks of a matched row.
         match clause.verb {
             MergeVerb::Nothing => {}
             MergeVerb::Delete => self.protect_action(table, privilege::DELETE, true)?,

@@ -43,6 +43,7 @@ impl Binder<'_> {
         }
     }
 
+    /// Returns a phrase for each column with the fewest edits from a name. Stops at three, which is already too many for a hint.
     fn nearest_columns(&self, table: Option<&str>, name: &str) -> Vec<String> {
         let columns = self.levels.iter().rev().flat_map(|level| &level.scope.columns);
         let near = Vec::from_iter(columns.filter_map(|column| {

@@ -322,6 +322,7 @@ pub(super) fn is_integer(ty: &DataType) -> bool {
     matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8)
 }
 
+/// Whether an operand of type `from` can be compared as `to` without a cast: both are the same type, or both are integers.
 fn is_integer_pair(from: &DataType, to: &DataType) -> bool {
     from.oid() == to.oid() || (is_integer(from) && is_integer(to))
 }

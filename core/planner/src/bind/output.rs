@@ -138,6 +138,7 @@ impl Binder<'_> {
         // Subqueries are computed first, so that they run once for each row that a function repeats.
         let level = self.level();
         let mut pending = std::mem::take(&mut level.subqueries);
+        // In `rank() OVER () IN (SELECT …)` a subquery needs a function's result. The subqueries of the clauses then come last.
         let waits = pending.iter().flatten().any(|subquery| match &subquery.kind {
             SubqueryKind::Compare { left, .. } => reads_later(left),
             _ => false, // reads only columns
@@ -194,6 +195,7 @@ impl Binder<'_> {
 }
 
 /// Takes the items that are computed after the sort from the select list, and leaves nulls in their places.
+/// `is_limited` means that LIMIT drops rows before these items are computed. Items with subqueries can then be postponed too.
 fn postpone(parts: &mut SelectClauses, level: &mut Level, is_limited: bool) -> Postponed {
     let values = &mut parts.items.values;
     let mut is_key = vec![false; values.len()];

@@ -25,6 +25,7 @@ fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
 }
 
 impl Binder<'_> {
+    /// Binds `operand [NOT] LIKE pattern [ESCAPE escape]`, and the same for ILIKE and SIMILAR TO.
     pub(super) fn like(
         &mut self,
         kind: LikeKind,
@@ -99,6 +100,7 @@ impl Binder<'_> {
         Ok(self.coerce(value, &DataType::Text)?.expr)
     }
 
+    /// Returns an operand of a pattern match, cast to `text` unless it is a string already. Fails with 42883 without an implicit cast.
     fn textual(&mut self, value: Typed) -> Result<Typed, SqlError> {
         if !is_textual(&value.ty) {
             if self.cast_for(&value.ty, &DataType::Text, CastContext::Implicit).is_some() {

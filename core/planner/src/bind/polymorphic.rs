@@ -140,6 +140,7 @@ impl ActualTypes {
         TypeRules::of_domain(domain.or_else(|| self.domains.actual(ty)))
     }
 
+    /// Derives the types from the `declared` parameter type and the `given` type of each argument.
     /// Returns `None` if the arguments do not fit together.
     pub(super) fn of(declared: &[DataType], given: &[DataType]) -> Option<Self> {
         // Collect the element type that each typed argument implies, by family of polymorphic types.

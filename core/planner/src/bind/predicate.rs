@@ -101,6 +101,7 @@ impl Binder<'_> {
         }
     }
 
+    /// Binds `operand [NOT] BETWEEN [SYMMETRIC] low AND high`.
     fn between(
         &mut self,
         [operand, low, high]: [&ast::Expr; 3],
@@ -112,6 +113,8 @@ impl Binder<'_> {
         let value = locals.small(self.expr(operand)?);
         let low = self.expr(low)?;
         let high = self.expr(high)?;
+        // Builds the test for one order of the bounds, without the NOT. Its comparisons have the numbers `first` and `first + 1`.
+        // All comparisons share one position, so a definition records their operators by these numbers.
         let mut within = |first: usize, value: Typed, low: Typed, high: Typed| {
             // A user-defined `<` need not be the opposite of `>=`.
             let is_outside = negated
@@ -162,6 +165,7 @@ impl Binder<'_> {
         Ok(locals.around(boolean(if negated { Expr::Not(Box::new(test)) } else { test }, position)))
     }
 
+    /// Binds `left IS DISTINCT FROM right`, or IS NOT DISTINCT FROM if `negated`.
     pub(super) fn is_distinct(
         &mut self,
         [left, right]: [Typed; 2],
@@ -213,6 +217,7 @@ impl Binder<'_> {
         )))
     }
 
+    /// Binds `operand [NOT] IN (a, b)`. The result is one list in a common type where possible, and otherwise an OR of comparisons.
     fn in_list(
         &mut self,
         operand: &ast::Expr,
@@ -229,6 +234,7 @@ impl Binder<'_> {
         let all = std::iter::once(&operand).chain(&items);
         let is_row = matches!(operand.ty, DataType::Row(_));
         let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
+        // Whether a user-defined operator applies to an item.
         let is_defined = self.has_operators()
             && items
                 .iter()
@@ -299,6 +305,7 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Binds `left op ANY (right)` for an array `right`, or `left op ALL (right)` if `all` is set.
     fn any_all(
         &mut self,
         op: &str,
@@ -420,6 +427,7 @@ impl Binder<'_> {
         Ok(boolean(expr, position))
     }
 
+    /// Binds `left op ANY (SELECT …)`, or ALL if `all` is set. `IN (SELECT …)` is `= ANY`.
     fn compare_query(
         &mut self,
         op: &str,
@@ -524,6 +532,7 @@ impl Binder<'_> {
     }
 
     /// Adds a subquery whose value has a type.
+    /// Returns its placeholder. `outer` has the values of outer rows that `plan` reads.
     fn typed_subquery(
         &mut self,
         kind: SubqueryKind,

@@ -35,12 +35,14 @@ impl Binder<'_> {
         self.query_level(query, targets)
     }
 
+    /// Binds WITH and the body for `query`. The names of WITH are visible only until it returns.
     fn query_level(
         &mut self,
         query: &Query,
         targets: Option<&[DataType]>,
     ) -> Result<BoundQuery, SqlError> {
         let visible = self.visible_ctes.len();
+        // The flag marks a side of a set operation. It applies to the body, so a SELECT in WITH must not consume it.
         let is_side = std::mem::take(&mut self.is_side);
         let renewed = self.with(query)?;
         let bound = match &query.body {
@@ -60,6 +62,7 @@ impl Binder<'_> {
         Ok(self.renewed(bound?, renewed))
     }
 
+    /// Binds a query body or an operand of a set operation, without the clauses around it. `targets` is as for `query`.
     pub(super) fn set_body(
         &mut self,
         body: &SetBody,
@@ -69,6 +72,7 @@ impl Binder<'_> {
         match body {
             SetBody::Select(select) => {
                 let (bound, _) = self.side(|binder| {
+                    // `select` takes ORDER BY, LIMIT and locks from a query. This one has none of them.
                     let bare = Query::of(SetBody::Values(Vec::new()));
                     binder.select(select, &bare, targets)
                 })?;
@@ -108,6 +112,7 @@ impl Binder<'_> {
         Ok((result?, ()))
     }
 
+    /// Binds UNION, INTERSECT or EXCEPT. `is_side` keeps the literals of each side untyped, so that the other side can type them.
     fn set_operation(&mut self, operation: &SetOperation) -> Result<BoundQuery, SqlError> {
         // A chain of UNIONs is as deep as it is long. A loop needs no stack for it.
         let mut spine = vec![operation];
@@ -133,6 +138,7 @@ impl Binder<'_> {
         Ok(left)
     }
 
+    /// Applies the operator of `operation` to its two bound sides.
     pub(super) fn combine(
         &mut self,
         operation: &SetOperation,
@@ -324,6 +330,7 @@ impl Binder<'_> {
         Ok(BoundQuery { plan, fields })
     }
 
+    /// Binds a key of ORDER BY that must be the number or the name of one of the result columns `fields`.
     fn output_key(&mut self, item: &OrderItem, fields: &[Field]) -> Result<SortKey, SqlError> {
         let (index, collation) = match ordinal(&item.expr, fields.len(), "ORDER BY")? {
             Some(index) => (index, fields[index].collation.clone()),
@@ -369,6 +376,7 @@ impl Binder<'_> {
         Ok(LogicalPlan::Limit { input: Box::new(plan), limit, offset, ties })
     }
 
+    /// Binds the argument of the clause `what`, LIMIT or OFFSET, as `bigint`. Returns `None` if it is absent or a constant NULL.
     fn row_count(
         &mut self,
         count: Option<&ast::Expr>,

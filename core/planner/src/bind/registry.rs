@@ -36,6 +36,7 @@ pub(super) enum Choice {
 }
 
 /// Chooses the overload of operator `op` for these operand types. A prefix operator has one operand.
+/// `exists` returns whether the function with an OID is available. That of an extension may not be.
 pub(super) fn choose_operator(
     op: &str,
     types: &[DataType],
@@ -146,6 +147,7 @@ pub(super) fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Can
     }
 }
 
+/// Whether a pseudo-type stands for the type of an argument. The range and `anycompatible` pseudo-types do not count.
 pub(super) fn is_polymorphic(ty: &DataType) -> bool {
     matches!(
         ty,
@@ -157,6 +159,8 @@ pub(super) fn is_polymorphic(ty: &DataType) -> bool {
     )
 }
 
+/// Chooses the best candidate for arguments of `types`. `assumed` replaces `types` only in the test for an exact match.
+/// For an operator, it gives an untyped operand the type of the other one.
 pub(super) fn choose(
     mut candidates: Vec<Candidate>,
     types: &[DataType],
@@ -267,6 +271,7 @@ fn by_known_type(candidates: &mut Vec<Candidate>, types: &[DataType]) {
 }
 
 impl Candidate {
+    /// Returns a candidate whose parameters have the types `oids`. Returns `None` if one of them or the result is no built-in type.
     pub(super) fn new(function: &'static FunctionDef, oids: &[u32]) -> Option<Self> {
         let mut args = Vec::with_capacity(oids.len());
         for oid in oids {

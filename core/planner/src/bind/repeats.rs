@@ -96,6 +96,7 @@ fn window_keys(window: &Window) -> impl Iterator<Item = &ast::Expr> {
 }
 
 /// Replaces the largest parts of an expression that repeat a pattern.
+/// `normal` is `expr` with the numbers of the original subqueries.
 fn replace(expr: &mut Expr, normal: &Expr, patterns: &[Pattern]) {
     budget::search(2 * patterns.len());
     if patterns.iter().any(|pattern| pattern.expr == *expr) {
@@ -109,6 +110,7 @@ fn replace(expr: &mut Expr, normal: &Expr, patterns: &[Pattern]) {
 }
 
 impl Originals {
+    /// Finds the subqueries of a level with the same kind and syntax tree as an earlier one. Only those in `mentions` count.
     fn of(level: &Level, mentions: &[&Query]) -> Self {
         let mut originals = Self::default();
         let mut known = Vec::new();
@@ -131,6 +133,7 @@ impl Originals {
         originals
     }
 
+    /// Returns a copy in which each subquery has the number of its original. Repetitions have equal copies.
     fn normal(&self, expr: &Expr) -> Expr {
         let mut normal = expr.clone();
         let mut open = vec![&mut normal];

@@ -89,6 +89,7 @@ pub(super) fn is_reserved_type(name: &str) -> bool {
 }
 
 /// Whether `pg_catalog` has a function with this name, here or in PostgreSQL.
+/// `SIGNATURES` also lists the functions named `citext`, but these belong to an extension.
 pub(super) fn is_reserved_function(name: &str) -> bool {
     SIGNATURES.contains_key(name) && name != "citext"
         || functions::candidates(name).iter().any(|function| extension_of(function.oid).is_none())
@@ -115,6 +116,7 @@ pub(super) fn reserved_operands(op: &str, types: &[DataType; 2]) -> Option<Vec<D
     let assumed =
         types.each_ref().map(|ty| if *ty == DataType::Unknown { known } else { ty }.clone());
     let op = without_catalog(op);
+    // A candidate needs a function, but only its argument types are used here. The caller of volatile routines is a placeholder.
     let function = functions::by_id(caller_for('v'))?;
     if has_reserved_signature(op, &assumed.each_ref().map(DataType::oid)) {
         return Some(assumed.into());

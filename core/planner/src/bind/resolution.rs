@@ -69,6 +69,7 @@ impl NameResolver<'_> {
         Self::Stored(stored.resolved.clone())
     }
 
+    /// Returns the resolver for a statement. It counts as a stored text if `names` has resolutions for it.
     pub(super) fn of_statement(names: &dyn Names) -> Self {
         names
             .resolutions()
@@ -146,6 +147,7 @@ impl<'a> Binder<'a> {
         }
         let ty = types::resolve(name, self.names)?;
         if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            // Record the OID, and whether the name means an array of that type even without `[]`. A built-in type needs no entry.
             let found = match (
                 rules_in(&TypeName { array: false, ..name.clone() }, self.names).domain,
                 &ty,
@@ -178,6 +180,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Whether the text can use a built-in function. A stored text was checked at its definition.
+    /// Only a member of an extension can be unavailable. `schema` is the qualifier of the name, if it has one.
     pub(super) fn sees(&self, oid: u32, schema: Option<&str>) -> bool {
         extension_of(oid).is_none()
             || self.resolver.is_stored()
@@ -224,6 +227,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Records a name that refers to level `depth`: a column by its number from 1, or else the whole row.
+    /// It does so only in a new definition, for the table to which the text belongs. That is the outermost level with columns.
     pub(super) fn record_column(&mut self, names: &[Name], depth: usize, number: Option<i16>) {
         if let NameResolver::New { resolved, has_table: true, .. } = &mut self.resolver
             && self.levels[..depth].iter().all(|level| level.scope.columns.is_empty())
@@ -401,6 +405,7 @@ impl<'a> Binder<'a> {
 
     /// Returns the place of each column of a table in a stored `ROW(…)` with `count` values. A later column has none.
     /// A new text records the columns for that.
+    /// Returns `None` if `row` is no row of a table, or unless exactly `count` columns are recorded.
     pub(super) fn former_places(
         &mut self,
         row: &RowType,

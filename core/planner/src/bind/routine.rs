@@ -75,6 +75,7 @@ pub(super) fn declared(
 }
 
 /// Returns the function by which a plan calls a routine of a volatility.
+/// `volatility` is `i` for immutable, `s` for stable or `v` for volatile.
 pub(super) fn caller_for(volatility: char) -> FunctionId {
     FunctionId::ROUTINES["is".find(volatility).unwrap_or(2)]
 }
@@ -116,6 +117,7 @@ impl Binder<'_> {
     /// Chooses among built-in functions and routines. Of routines with the same argument types, that in an earlier schema
     /// wins, and then one that is not VARIADIC. A routine with domains wins if the arguments have exactly its types.
     /// Otherwise these parameters do not count in its favour.
+    /// `all` has the built-in candidates, and `types` has the types of `args`.
     pub(super) fn choose_call(
         &self,
         call: &FunctionCall,
@@ -158,6 +160,7 @@ impl Binder<'_> {
                 all.clear();
                 domains.clear();
             }
+            // The lowest rank wins: exact domains, then fewer domains, then the earlier schema, then no VARIADIC list.
             let rank = (
                 !is_exact,
                 domains.len(),
@@ -253,6 +256,8 @@ impl Binder<'_> {
         Ok(Typed::new(Expr::Call { function, args, ty: ty.clone() }, ty, position))
     }
 
+    /// Reports the name that CALL passes for each output parameter, or an empty name if the argument is absent or no name.
+    /// `places` has the parameter of each argument.
     fn note_outputs(&self, routine: &RoutineDescriptor, places: &[usize], args: &[ast::Expr]) {
         for (at, _) in routine
             .parameters
@@ -303,6 +308,7 @@ impl Binder<'_> {
     }
 
     /// Returns a value for each input parameter. `places` has the parameter of each argument.
+    /// Also returns the actual polymorphic types. With `is_spread`, the arguments for a VARIADIC parameter are its elements.
     pub(super) fn routine_arguments(
         &mut self,
         routine: &RoutineDescriptor,
@@ -408,6 +414,7 @@ impl Binder<'_> {
             .as_ref()
             .map_or_else(|| self.names.variable(names), |call| call.variable(names))
             .filter(|_| self.is_statement && self.views.within.is_none());
+        // `index` is the parameter that holds the variable. The first `parts` names refer to the variable itself.
         let Some((index, parts, precedence)) = found else {
             return self
                 .column(names, position)
@@ -480,6 +487,7 @@ impl Binder<'_> {
     }
 }
 
+/// Returns the value of an argument, without the name in `name => value`.
 pub(super) fn unnamed(arg: &ast::Expr) -> &ast::Expr {
     if let ExprKind::Named { value, .. } = &arg.kind { value } else { arg }
 }

@@ -52,6 +52,7 @@ pub fn define_statement(
     Ok(fields.into_iter().map(|field| field.ty).collect())
 }
 
+/// Returns a binder for the body of a routine. The routine's inputs are bound as the parameters `$1`, `$2` and so on.
 pub(super) fn binder_for<'a>(routine: &Rc<RoutineDescriptor>, names: &'a dyn Names) -> Binder<'a> {
     let mut binder = Binder::new(names, &[]);
     binder.is_statement = true;
@@ -200,6 +201,7 @@ impl Binder<'_> {
     }
 
     /// Adds the present text of a name to the references.
+    /// The present text refers to the same object after renames. `text` is called only while `body_references` runs.
     #[inline]
     pub(super) fn respell(&self, names: &[Name], text: impl FnOnce() -> Option<String>) {
         if let Some(mut all) = self.references()
@@ -210,7 +212,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Does so for the name of the target's column at a position.
+    /// Adds the present name of the target's column at position `at` to the references, as the text for `name`.
     #[inline]
     pub(super) fn respell_assigned(&self, name: &Name, at: usize) {
         self.respell(std::slice::from_ref(name), || {
@@ -221,6 +223,7 @@ impl Binder<'_> {
     }
 
     /// Lets `(row).*` keep its fields in the present text. `names` are those that the fields of `ty` had.
+    /// A field that was added later has `None`. `is_item` means that the fields are result columns, so a renamed one needs an alias.
     pub(super) fn respell_fields(
         &self,
         row: &ast::Expr,
@@ -269,6 +272,7 @@ impl Binder<'_> {
     }
 
     /// Returns the name that a column of the level `depth` has in the present text.
+    /// Only a column of a target takes its name from the catalog. Returns `None` if it is not found there.
     fn name_now<'s>(&'s self, column: &'s ScopeColumn, depth: usize) -> Option<&'s String> {
         let mut name = &column.name;
         if column.table.as_ref().is_some_and(|table| self.levels[depth].targets.contains(table)) {

@@ -185,6 +185,7 @@ impl Binder<'_> {
     }
 
     /// Returns `value` if a row of FROM contains a row of a column's table, and otherwise NULL.
+    /// An outer join can omit the table's row. Then a NOT NULL column or a marker column of level `depth` is null.
     pub(super) fn if_present(&mut self, depth: usize, column: &ScopeColumn, value: Expr) -> Expr {
         let Some(name) = &column.table else { return value };
         let scope = &self.levels[depth].scope;
@@ -194,6 +195,7 @@ impl Binder<'_> {
             (Presence::Always, _) => return value,
             (_, Some(required_column)) => (required_column.index, required_column.ty.clone()),
             (Presence::Marked(marker), None) => (marker, DataType::Bool),
+            // Request a marker column. The statement is then bound again.
             (Presence::Optional, None) => {
                 self.marked.insert(name.clone());
                 return value;
@@ -204,6 +206,7 @@ impl Binder<'_> {
     }
 
     /// Returns the whole row of the table or subquery with this name.
+    /// Returns `None` if no level has such a table.
     pub(super) fn whole_row(&mut self, names: &[Name], position: u32) -> Option<Typed> {
         let (schema, name) = match names {
             [name] => (None, &name.text),
@@ -279,6 +282,7 @@ impl Binder<'_> {
             .collect();
         let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
         let collation = of_fields(columns.iter().map(|column| column.collation.clone()));
+        // A function in FROM can return a domain over a composite type. `row_oid` is then that of the domain.
         let domain = Some(first.row_oid).filter(|oid| ty.oid != 0 && ![0, ty.oid].contains(oid));
         let row = Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position);
         Some(row.collated(collation).ruled(TypeRules::of_domain(domain)))
@@ -298,6 +302,7 @@ impl Binder<'_> {
     }
 
     /// Binds a comparison of two rows. It consists of comparisons of their fields, so that these can use an index.
+    /// `op` is the symbol of `compare` as written, possibly with a schema.
     pub(super) fn compare_rows(
         &mut self,
         op: &str,

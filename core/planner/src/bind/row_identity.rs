@@ -50,6 +50,7 @@ impl Binder<'_> {
     }
 
     /// Restricts the rows of UPDATE or DELETE to the current row of a cursor, if the statement names one.
+    /// `joined` and the result are the plan that finds the rows, and the position of the table's first column in them.
     pub(super) fn current_of(
         &mut self,
         cursor: Option<&Name>,
@@ -66,6 +67,7 @@ impl Binder<'_> {
         if !self.is_statement || table.columns.is_empty() {
             return Err(SqlError::unsupported("WHERE CURRENT OF in this place"));
         }
+        // Called for its effect: it requests the row id, so the statement is bound again with it.
         self.first_row_id();
         let Some((plan, first)) = joined else { return Ok(None) };
 
@@ -101,6 +103,7 @@ impl Binder<'_> {
     }
 
     /// Keeps each row of the table in scope with the probability of TABLESAMPLE.
+    /// `query.sample` has the percentage, and then the seed of REPEATABLE if there is one. Neither can read the table's columns.
     pub(super) fn sampled(
         &mut self,
         plan: LogicalPlan,

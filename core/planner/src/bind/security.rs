@@ -36,6 +36,8 @@ impl Binder<'_> {
         table.map(|table| table.owner).or(view.reader())
     }
 
+    /// Notes a privilege to check before the statement runs. Within a view, the role is that of `view_owner`.
+    /// Does nothing in a definition, or for OID 0, which stands for no object.
     pub(super) fn require(&self, object: u32, operation: Operation) {
         if self.is_statement && object != 0 {
             self.names.require(Requirement { role: self.view_owner(), object, operation });
@@ -74,6 +76,7 @@ impl Binder<'_> {
         relation: &Relation,
         is_locked: bool,
     ) -> Result<Option<Expr>, SqlError> {
+        // A view without a schema is the condition of a policy.
         if matches!(relation, Relation::UserView(view) if view.schema.is_empty()) {
             return Ok(None);
         }
@@ -85,6 +88,7 @@ impl Binder<'_> {
 
     /// Requires a privilege on the target, and on the relations below it if it is a view. Returns the table with the
     /// role whose policies apply.
+    /// `None` stands for the current role.
     fn require_target(&self, command: Rights) -> (u32, Option<u32>) {
         let mut object = self.target.oid;
         let mut role = None;
@@ -137,7 +141,7 @@ impl Binder<'_> {
         self.protect_new_rows(table, command, reads).map(joined)
     }
 
-    /// Does the same, but returns the conditions for the old rows one by one.
+    /// As `protect_change`, but returns the conditions for the existing rows one by one. INSERT has none.
     fn protect_new_rows(
         &mut self,
         table: &TableDescriptor,
@@ -168,7 +172,8 @@ impl Binder<'_> {
         }
     }
 
-    /// The same for ON CONFLICT and MERGE, which fail for a row that they may not change.
+    /// As `protect_change`, for ON CONFLICT and MERGE. They fail for an existing row that they may not change, and do not skip it.
+    /// `is_matched` is true for MERGE.
     pub(super) fn protect_action(
         &mut self,
         table: &TableDescriptor,
@@ -190,8 +195,9 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// For each command one permissive policy and all restrictive ones must hold. The command `checked` uses WITH
-    /// CHECK.
+    /// Returns the conditions that the policies of a table set for `role`, or for the current role with `None`.
+    /// For each command one permissive policy and all restrictive ones must hold.
+    /// The command `checked` uses WITH CHECK if the policy has it. With 0, all commands use USING.
     fn policies(
         &mut self,
         table: u32,
@@ -255,6 +261,7 @@ impl Binder<'_> {
         Ok(all)
     }
 
+    /// Returns the condition of a policy over a row of its table, which has `width` columns.
     /// A condition with a subquery runs as a query for each row, with the privileges of `role`.
     fn policy_condition(
         &mut self,
@@ -262,6 +269,7 @@ impl Binder<'_> {
         width: usize,
         role: u32,
     ) -> Result<Expr, SqlError> {
+        // The condition is stored as the WHERE of a view over one row. Take it from the plan of that view.
         if !condition.has_subquery
             && let LogicalPlan::Project { input, .. } =
                 self.user_view(&Rc::new(condition.view.clone()), None, &mut Default::default())?
@@ -270,6 +278,7 @@ impl Binder<'_> {
         {
             return Ok(predicate);
         }
+        // `CHECK_DOMAIN` also evaluates a policy's condition, if it gets the OID of one.
         let args = [Expr::constant(Datum::Oid(condition.view.oid))]
             .into_iter()
             .chain((0..width).map(Expr::Column))
@@ -282,6 +291,8 @@ impl Binder<'_> {
     }
 
     /// Binds the table of a policy's condition as one row, whose values are the parameters. It needs no privileges.
+    /// `number` is the place of `table` among the tables of the stored query. The policy's own table has 0.
+    /// Returns `None` if the table must be scanned as usual. That is so in a real view, which has a schema.
     pub(super) fn policy_row(
         &mut self,
         number: usize,

@@ -48,6 +48,7 @@ impl Items {
 
 impl Binder<'_> {
     /// Binds a SELECT, with the ORDER BY, LIMIT and locks of the `query` around it.
+    /// `targets` are the types for untyped items, for example those of the columns of an INSERT.
     pub(super) fn select(
         &mut self,
         select: &Select,
@@ -210,6 +211,7 @@ impl Binder<'_> {
         Ok(out)
     }
 
+    /// Describes the result column for a value. Only a plain column of FROM has a table and a column number; others have 0.
     fn field(&mut self, name: String, value: &Typed) -> Field {
         let column = match &value.expr {
             Expr::Column(index) => {
@@ -228,6 +230,7 @@ impl Binder<'_> {
         }
     }
 
+    /// Returns the columns for `*` or `table.*`. A bare `*` omits the columns that USING or NATURAL has merged into another.
     fn star(
         &mut self,
         table: Option<&ObjectName>,
@@ -387,6 +390,7 @@ pub(super) fn not_lockable(lock: &LockingClause, what: &str) -> SqlError {
     SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
 }
 
+/// Returns the strongest lock among the clauses such as FOR UPDATE that apply to a table. A clause without OF applies to all.
 fn lock_of(locking: &[LockingClause], table: &str) -> Option<RowLock> {
     let applies = |clause: &&LockingClause| {
         clause.of.is_empty() || clause.of.iter().any(|name| name.text == table)

@@ -56,6 +56,7 @@ impl Binder<'_> {
         }
         // As in PostgreSQL, ELSE decides between types that have implicit casts to each other.
         let is_mutual = |ty: &DataType| matches!(ty, DataType::Char(_)) || ty.names_objects();
+        // The first type wins such a tie, so ELSE moves to the front while the type is chosen.
         let first = usize::from(has_else && values.iter().any(|value| is_mutual(&value.ty)));
         values.rotate_right(first);
         let collation = self.common_collation(&values)?;

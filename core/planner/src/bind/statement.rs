@@ -151,6 +151,8 @@ pub fn bind(
     binder.is_statement = true;
     binder.resolver = NameResolver::of_statement(names);
     let mut bound = binder.nested(|binder| binder.statement(statement))?;
+    // An expression can need a column that the scan or join below it lacks: a marker for the optional side of an outer join
+    // (`marked`), or a row id (`addressed`). Bind again with the names of these tables, so that they get the columns.
     if !binder.marked.is_empty() || !binder.addressed.is_empty() {
         let Binder { marked, addressed, .. } =
             std::mem::replace(&mut binder, Binder::new(names, hints));
@@ -193,6 +195,7 @@ impl Binder<'_> {
         }
     }
 
+    /// Binds a query, or a change after WITH such as `WITH w AS (…) DELETE …`. Returns the operation and its result columns.
     pub(super) fn query_or_change(
         &mut self,
         query: &Query,

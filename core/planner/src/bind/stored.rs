@@ -137,6 +137,7 @@ pub fn bind_written(
 }
 
 impl Binder<'_> {
+    /// Binds an expression with the columns, the restrictions and the result type that its purpose implies.
     pub(super) fn of_kind(
         &mut self,
         expr: &ast::Expr,
@@ -197,6 +198,7 @@ impl Binder<'_> {
     }
 
     /// Runs `bind` in a level that has the columns of a table, or none.
+    /// `expr` is the expression that `bind` binds. Fails if it has a subquery or a parameter. `Clause::Where` stands for an index.
     pub(super) fn over<T>(
         &mut self,
         expr: &ast::Expr,
@@ -229,6 +231,7 @@ impl Binder<'_> {
     }
 }
 
+/// Fails with 42P17 if a generation expression reads the whole row or a generated column, or is not immutable.
 fn check_computed(expr: &ast::Expr, bound: &Expr, table: &TableDescriptor) -> Result<(), SqlError> {
     for reference in expr.column_references() {
         let Some(name) = reference.last() else { continue };

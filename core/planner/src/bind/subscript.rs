@@ -40,6 +40,7 @@ impl Binder<'_> {
 
         // An array takes all brackets at once, one for each dimension. So does a geometric value.
         if let Some(element) = value.ty.element() {
+            // The first subscript is 1 for an array, and 0 for `int2vector` and `oidvector`.
             let base = i32::from(matches!(value.ty, DataType::Array(_)));
             if DIMENSIONS_MAX < brackets.len() {
                 return Err(too_many_dimensions());
@@ -125,6 +126,7 @@ impl Binder<'_> {
                 ));
             }
         };
+        // A constant that is no integer can only be a key. Other subscripts use `#>`, which accepts both a key and an index.
         if matches!(&index.expr, Expr::Const(Datum::Text(key), _) if key.parse::<i64>().is_err()) {
             return self.binary_typed("->", value, index, position);
         }
@@ -142,7 +144,8 @@ impl Binder<'_> {
         self.binary_typed("#>", value, path, position)
     }
 
-    /// `brackets` are in reverse order.
+    /// Binds an element such as `a[1][2]`, or a slice if a bracket has a range. `brackets` are in reverse order.
+    /// `base` is the subscript of the first element for this type, 0 or 1.
     fn part_of_array(
         &mut self,
         value: Typed,

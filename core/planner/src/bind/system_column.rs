@@ -129,6 +129,7 @@ impl Binder<'_> {
     }
 
     /// Returns the `attnum` of the system column with a name. `is_bare` means that no table precedes the name.
+    /// Returns `None` for other names. A variable of a routine hides a bare `xmin`, `cmin` or `cmax`.
     fn system_number(&self, name: &Name, is_bare: bool) -> Option<i16> {
         Some(match name.text.as_str() {
             "tableoid" => TABLE_OID,
@@ -179,10 +180,12 @@ impl Binder<'_> {
     }
 
     /// Returns `xmax` of the row that an INSERT returns: 0 for a new row, and the own transaction after DO UPDATE.
+    /// `existed` is the position of the column that is true for an updated row. It is `None` without DO UPDATE.
     fn locker(&mut self, depth: usize, existed: Option<usize>) -> Result<Expr, SqlError> {
         let none = Expr::Const(Datum::Oid(0), DataType::Xid);
         let Some(existed) = existed else { return Ok(none) };
         let number = |value| Typed::new(Expr::constant(Datum::Int8(value)), DataType::Int8, 0);
+        // `txid_current() % 4294967295 + 1` fits the 32 bits of `xid` and is never 0.
         let transaction_id = self.built_in_call("txid_current", Vec::new(), 0)?;
         let wrapped_id = self.binary_typed("%", transaction_id, number(u32::MAX.into()), 0)?;
         let nonzero_id = cast_to(
@@ -221,6 +224,7 @@ impl Binder<'_> {
     }
 
     /// Returns the OID of the table or partition that stores the row with the column `first`.
+    /// Returns `None` if a column of a partition key is not in the scope.
     fn table_oid(&mut self, depth: usize, first: &ScopeColumn, position: u32) -> Option<Expr> {
         // A table with descendants has a hidden column with the OID.
         let mut columns = self.levels[depth].scope.columns.iter();

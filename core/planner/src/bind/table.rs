@@ -29,6 +29,7 @@ impl Binder<'_> {
         alias: Option<&TableAlias>,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
+        // The stored query of a view or policy has recorded its tables, so the name is not looked up.
         if let Some((number, table)) = self.view_table(name) {
             return self
                 .policy_row(number, &table)?
@@ -60,6 +61,7 @@ impl Binder<'_> {
         // Resolve the relation, and apply the column aliases to its scope.
         let relation = self.relation(name)?;
         let mut scope = relation_scope(&relation, &alias_name, alias.is_none());
+        // A stored routine body uses the column names from the time of its definition. `restore_names` also applies the aliases.
         let is_restored =
             self.is_in_body() && self.restore_names(&mut scope, name, relation.oid(), renamed);
         let renamed = if is_restored { &[] } else { renamed };
@@ -111,6 +113,7 @@ impl Binder<'_> {
                 return Ok(sequence_state(oid));
             }
             Relation::Table(table) => {
+                // A materialized view needs no data if the text is only defined, or bound to collect its references.
                 if self.is_statement
                     && !matches!(self.resolver, NameResolver::New { .. })
                     && table.materialized.as_ref().is_some_and(|view| !view.is_populated)
@@ -220,6 +223,7 @@ fn schema_and_name(name: &ObjectName) -> String {
 }
 
 /// Returns the scope of a relation that is named `alias`.
+/// `own_name` means that `alias` is the relation's own name. Only then a schema can qualify its columns.
 pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -> Scope {
     let is_view = matches!(relation, Relation::UserView(_));
     let column = |index: usize, name: &str, ty: &DataType, oid, schema: &str| ScopeColumn {

@@ -26,6 +26,7 @@ struct Rows {
     is_defined: bool,
 }
 
+/// Returns a result column that belongs to no table and has no collation, domain or precision.
 pub(super) fn plain(name: &str, ty: DataType) -> Field {
     Field {
         name: name.to_owned(),
@@ -149,6 +150,7 @@ impl Binder<'_> {
         Ok((plan, self.own_captures(captures, true)?))
     }
 
+    /// Gives the fields of a composite result the names that they had when the text was stored. A new definition records them.
     fn add_former_names(&mut self, field: &mut Field) {
         if let DataType::Row(row) = &field.ty {
             field.ty = DataType::Row(Arc::new(self.with_former_names(row)));
@@ -277,6 +279,7 @@ fn check_defined(known: &RowType, defined: &RowType) -> Result<(), SqlError> {
 
 /// Changes a call of `json_to_record` or `json_to_recordset` into one of `json_populate_record` or
 /// `json_populate_recordset` for rows of type `ty`. Other calls do not change.
+/// These functions get the row type as the element type of an empty array, which is their last argument.
 fn populate(call: &mut SetCall, ty: &DataType) {
     let (function, args) = match &mut call.args[..] {
         [Expr::Call { function, args, .. }] if call.function.is_none() => {
@@ -334,6 +337,7 @@ fn row_oid(fields: &[Field]) -> u32 {
 }
 
 /// Replaces columns of composite types by their fields. Returns whether there was one.
+/// `exprs` has the value of each of `fields`. `is_whole` means that the item can also be read as one row of a named type.
 fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>, is_whole: bool) -> bool {
     let mut is_changed = false;
     for at in (0..fields.len()).rev() {

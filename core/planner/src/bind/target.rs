@@ -62,6 +62,7 @@ pub(super) fn both(one: Option<Expr>, other: Option<Expr>) -> Option<Expr> {
 }
 
 /// Returns the condition that ONLY adds. A partitioned table has no rows of its own.
+/// `is_given` is whether the statement has ONLY. The result is FALSE for a partitioned table with it, and otherwise `None`.
 pub(super) fn only(table: &TableDescriptor, is_given: bool) -> Option<Expr> {
     (is_given && table.partitioning.is_some())
         .then(|| Expr::constant(shardforge_value::datum::Datum::Bool(false)))

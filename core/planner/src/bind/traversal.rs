@@ -91,6 +91,7 @@ impl Binder<'_> {
         width: usize,
     ) -> Result<BoundQuery, SqlError> {
         let BoundQuery { mut plan, mut fields } = term;
+        // The appended columns of the row that the second term has read: sequence, mark, path. The first term has none.
         let mut earlier = (width..)
             .zip(fields.split_off(width))
             .map(|(at, field)| Typed::new(Expr::Column(at), field.ty, 0));
@@ -118,6 +119,7 @@ impl Binder<'_> {
         // CYCLE: mark a row whose key is already in its path. The recursion does not continue from a marked row.
         if let Some(cycle) = &cte.cycle {
             let key = row(key(&cycle.columns, &fields, &cycle.word)?);
+            // In `SET mark TO a DEFAULT b`, the first value marks a cycle and the second all other rows.
             let marks = vec![self.expr(&cycle.values[0])?, self.expr(&cycle.values[1])?];
             let (marks, ty) = self.unify("CYCLE", marks)?;
             let last = earlier.next();

@@ -116,6 +116,7 @@ fn defined(name: &ObjectName, names: &dyn Names) -> Option<DataType> {
         .or_else(|| scope.row_type(name).filter(is_first))
 }
 
+/// Whether a type belongs to an extension, and an earlier schema of the search path has a type with its name.
 fn is_hidden(built_in: &DataType, names: &dyn Names) -> bool {
     names.scope().is_some_and(|scope| scope.hides_member(built_in.oid()))
 }
@@ -248,6 +249,7 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
 }
 
 /// Applies the domains and precisions of the fields within a type to an expression.
+/// It adds a call of `CHECK_DOMAIN` with the OID of `record` or of the range type, unless the expression is that call already.
 pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
     // A range does not contain its type.
     let marker = if let DataType::Range(range) = ty { range.identity().oid } else { oid::RECORD };
@@ -268,6 +270,7 @@ pub fn with_precision(ty: &DataType, precision: TimePrecision) -> String {
 }
 
 /// Resolves the type of a parameter or variable.
+/// It is the name of a type, or `table.column%TYPE`.
 pub fn resolve_reference(
     reference: &TypeReference,
     names: &dyn Names,

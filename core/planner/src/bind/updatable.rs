@@ -37,6 +37,7 @@ const NOT_SINGLE: &str = "that do not select from a single table or view";
 
 impl Binder<'_> {
     /// Makes a view the target of an event, and returns its table. `reads` is whether the statement may read its columns.
+    /// `event` is INSERT, UPDATE or DELETE of `TriggerKind`. With 0, no trigger applies.
     pub(super) fn target_view(
         &mut self,
         mut view: Rc<ViewDescriptor>,
@@ -119,6 +120,8 @@ impl Binder<'_> {
             .inspect(|default| budget::build(default.size_bytes()))
     }
 
+    /// Returns what a view selects from its relation, or the reason why `event` cannot change it. The outer error is that of its query.
+    /// `event` and `reads` are as for `target_view`.
     fn view_selection(
         &mut self,
         view: &Rc<ViewDescriptor>,
@@ -137,6 +140,7 @@ impl Binder<'_> {
         }))
     }
 
+    /// As `view_selection`, for the query of a view or a subquery in its FROM. It does not require an updatable column.
     fn selection(
         &mut self,
         query: &Query,
@@ -210,6 +214,7 @@ impl Binder<'_> {
         let [TableRef::Table { name, only: is_only, .. }] = from else { return Ok(None) };
         let Some((_, table)) = self.view_table(name) else { return Ok(None) };
         let (mut relation, mut scope) = self.former_scope(&table)?;
+        // Without ONLY, UPDATE and DELETE also change child tables. The family describes the table with all its descendants.
         if let Relation::Table(target_table) = &mut relation
             && !is_only
             && event != TriggerKind::INSERT
@@ -233,6 +238,7 @@ impl Binder<'_> {
     }
 }
 
+/// Returns the SELECT of a query, or the reason why its clauses keep a view from being updatable.
 fn plain_select(query: &Query) -> Updatable<&Select> {
     match &query.body {
         SetBody::Select(select) if select.distinct != Distinct::No => Err("containing DISTINCT"),

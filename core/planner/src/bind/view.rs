@@ -177,6 +177,7 @@ pub fn named_columns(
     mentions_of(view, names).map(|mentions| mentions.columns)
 }
 
+/// Binds the stored query of a view again, to collect what it refers to.
 fn mentions_of(view: &ViewDescriptor, names: &dyn Names) -> Result<Mentions, SqlError> {
     let query = shardforge_parser::parse_query(&view.query.text)?;
     let mut binder = Binder::new(names, &[]);
@@ -314,6 +315,7 @@ impl Binder<'_> {
     }
 
     /// Records a table that the query of a new view refers to.
+    /// It also records one of a routine's body, while the references of that body are collected.
     pub(super) fn note_table(
         &mut self,
         name: &ObjectName,
@@ -372,6 +374,7 @@ impl Binder<'_> {
 
     /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.
     pub(super) fn operand_of_field(&mut self, operand: &ast::Expr) -> Result<Typed, SqlError> {
+        // Set the columns recorded so far aside, to find those that the operand adds.
         let earlier = self.views.mentions.as_mut().map(|mentions| take(&mut mentions.columns));
         let mut value = self.owner_of_fields(operand);
         // The columns of a missing row are null anyway.
@@ -392,7 +395,8 @@ impl Binder<'_> {
         value
     }
 
-    /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.
+    /// Requires SELECT on a column, and records it as used by a new view or by a routine's body.
+    /// `table` is the OID of its relation, and `number` counts from 1. If either is 0, no privilege is needed.
     pub(super) fn note_column(&mut self, table: u32, number: i16) {
         self.trace_column(table, number);
         if number != 0 {

@@ -105,6 +105,7 @@ impl Binder<'_> {
         let window = self.resolved_window(over)?;
         let (partition, order, frame) =
             self.within(Clause::Window, |binder| binder.window_parts(&window))?;
+        // FILTER counts as a part of a window call, and not of an aggregate.
         let filter = self.within_call(false, true, |binder| {
             call.filter.as_ref().map(|filter| binder.condition(filter, "FILTER")).transpose()
         })?;
@@ -181,6 +182,7 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Returns the window of OVER, with the clauses of the named window that `OVER w` or `OVER (w …)` refers to.
     /// A window without a base is not copied, because [`super::repeats`] identifies its subqueries by their addresses.
     fn resolved_window<'w>(&mut self, over: &'w Window) -> Result<Cow<'w, Window>, SqlError> {
         match &over.base {
@@ -200,6 +202,7 @@ impl Binder<'_> {
     }
 
     /// Returns a window together with the parts of the window that it is based on.
+    /// `is_named` means that it is defined in a WINDOW clause, and not in OVER. That affects only a hint.
     fn copied_window(&mut self, window: &Window, is_named: bool) -> Result<Window, SqlError> {
         let Some(name) = &window.base else { return Ok(window.clone()) };
         let position = window.position;
@@ -297,6 +300,8 @@ impl Binder<'_> {
         })
     }
 
+    /// Binds the start or the end of a frame. `ty` is the type of the sort key for RANGE, and `None` for ROWS and GROUPS.
+    /// `word` is that keyword, for error messages.
     fn frame_end(
         &mut self,
         bound: &FrameBound,
@@ -409,6 +414,7 @@ impl Binder<'_> {
 /// Replaces placeholders. `place` returns the column for the number of a call.
 fn replace(expr: &mut Expr, place: &impl Fn(usize) -> Option<usize>) {
     if let Expr::Column(column) = expr {
+        // The placeholders of set-returning functions have still higher numbers, and must remain.
         let number = column.checked_sub(WINDOW_BASE).filter(|number| *number < WINDOW_BASE);
         if let Some(to) = number.and_then(place) {
             *column = to;

@@ -127,6 +127,7 @@ impl Binder<'_> {
     }
 
     /// Binds a statement in WITH that changes rows. The executor stores its result like the work table of a recursion.
+    /// `number` is that of the WITH query. The returned plan reads the rows of RETURNING.
     fn changing(&mut self, cte: &Cte, number: usize) -> Result<BoundQuery, SqlError> {
         if !self.is_statement || 1 < self.levels.len() {
             let message =
@@ -153,6 +154,7 @@ impl Binder<'_> {
         bound
     }
 
+    /// Binds `first UNION [ALL] second` in WITH RECURSIVE. `place` is that of the query's entry in `visible_ctes`.
     fn recursive_union(
         &mut self,
         cte: &Cte,

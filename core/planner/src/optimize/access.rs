@@ -41,6 +41,7 @@ impl AccessPath {
         reverse: false,
     };
 
+    /// Records that the condition at position `conjunct` narrows the path. With `exact`, no filter has to check it again.
     fn take(&mut self, conjunct: usize, exact: bool, score: usize) {
         self.score += score;
         self.used.extend(exact.then_some(conjunct));
@@ -85,6 +86,7 @@ pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, 
         {
             *part = Expr::Column(column);
         } else if matches!(part, Expr::Column(at) if rule_of(*at).is_some()) {
+            // COALESCE of one operand keeps the value, but no longer matches a key column.
             *part = Expr::Coalesce(vec![part.clone()]);
         } else {
             open.extend(part.children_mut());
@@ -93,6 +95,7 @@ pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, 
     expr
 }
 
+/// Replaces each part that equals an expression of the index, such as `lower(name)`, by the column number of that key.
 fn over_expressions<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, Expr> {
     let Some(bound) = index.options.bound.0.get().filter(|bound| !bound.expressions.is_empty())
     else {
@@ -120,6 +123,7 @@ impl<'a> IndexConditions<'a> {
         Self::of(table, at, &table.indexes[at], conjuncts, lowering)
     }
 
+    /// As `new`, for an index that need not belong to the table. `at` is the index position that its accesses get.
     fn of(
         table: &'a TableDescriptor,
         at: usize,
@@ -226,6 +230,7 @@ impl<'a> IndexConditions<'a> {
     }
 
     /// Returns the access for a complete unique key, or for a list of values after a prefix.
+    /// Updates the score and the conditions of `path`. Returns `None` if neither case applies.
     fn keys(&self, all: &[Restriction], prefix: &[Expr], path: &mut AccessPath) -> Option<Access> {
         let index = self.at;
         let IndexDescriptor { unique, columns, .. } = self.index;
@@ -280,6 +285,8 @@ pub(super) fn fixed(all: &[Restriction], column: u16) -> Option<(&Restriction, O
     )
 }
 
+/// Converts a comparison to one end of a range: the lower one if `beyond` is `>`, the upper one if it is `<`.
+/// Returns the position of the condition, whether the bound checks it completely, and the bound.
 fn end(restriction: &Restriction, beyond: CompareOp) -> Option<(usize, bool, RangeBound)> {
     let RestrictionKind::Compare(op, value) = &restriction.kind else { return None };
     (op.or_equal() == beyond.or_equal()).then(|| {

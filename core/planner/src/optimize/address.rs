@@ -80,6 +80,7 @@ impl Lowering<'_> {
     }
 }
 
+/// Whether an expression is the `ctid` of a row. The second argument of the call is the row id.
 fn is_address(expr: &Expr) -> bool {
     matches!(expr, Expr::Call { function: FunctionId::ROW_ADDRESS, args, .. } if matches!(args[1], Expr::Column(_)))
 }
@@ -105,6 +106,7 @@ fn compared(condition: &Expr) -> Option<(Expr, Expr)> {
     Some(((**address).clone(), (**value).clone()))
 }
 
+/// Makes a full scan, or those of its partitions, read only the rows at `value`: one `ctid` or an array of them.
 fn narrow(scan: &mut TableScan, value: &Expr) {
     if let Some(parts) = &mut scan.partitions {
         parts.scans.iter_mut().for_each(|part| narrow(Rc::make_mut(part), value));

@@ -74,6 +74,7 @@ pub(super) fn through(expr: &Expr, exprs: &[Expr]) -> Option<Expr> {
     Some(expr)
 }
 
+/// Replaces each column by the element of `exprs` at its position. Columns beyond `exprs` stay.
 pub(super) fn substitute(expr: &mut Expr, exprs: &[Expr]) {
     if let Expr::Column(index) = expr {
         if let Some(source) = exprs.get(*index) {

@@ -49,6 +49,7 @@ fn equal(value: &Expr, column: usize, by_fields: bool) -> Expr {
 struct Correlation<'a>(&'a [(usize, Expr)], usize);
 
 impl Correlation<'_> {
+    /// Whether an expression of the subquery reads the outer row.
     fn is_in(self, expr: &Expr) -> bool {
         conjuncts::contains(expr, |part| self.0.iter().any(|(slot, _)| *part == Expr::Param(*slot)))
     }
@@ -72,6 +73,7 @@ impl Correlation<'_> {
     }
 
     /// Separates a filter into a plan that does not read the outer row, and the conditions that do.
+    /// Returns `None` unless one of these is an equality that can be a join key, and the plan may run once for all outer rows.
     fn separate(self, plan: &LogicalPlan) -> Option<(LogicalPlan, Vec<Expr>)> {
         let LogicalPlan::Filter { input, predicate } = plan else { return None };
         let mut input = input.clone();
@@ -109,6 +111,7 @@ impl Correlation<'_> {
     }
 
     /// Unnests a subquery whose value must be `truth`.
+    /// IN and EXISTS give a semi join, and NOT EXISTS an anti join. Returns `None` for other forms.
     fn condition(self, subquery: &Subquery<LogicalPlan>, truth: bool) -> Option<Unnested> {
         let (right, on) = match (&subquery.kind, &subquery.plan) {
             (SubqueryKind::Compare { left, op: CompareOp::Eq, all: false, by_fields }, plan)
@@ -146,6 +149,7 @@ impl Correlation<'_> {
         })
     }
 
+    /// Unnests a scalar aggregate or EXISTS as a left join with its groups. All correlated conditions must be equalities.
     fn aggregate(self, subquery: &Subquery<LogicalPlan>) -> Option<Unnested> {
         use shardforge_value::aggregate::AggregateKind as Kind;
 
@@ -219,6 +223,7 @@ impl Correlation<'_> {
         })
     }
 
+    /// Unnests NOT IN as two anti joins. `truth` is the value that the conditions require of the subquery.
     fn not_in(
         self,
         lowering: Lowering<'_>,
@@ -431,6 +436,7 @@ fn joined(
             others.push(subquery);
             continue;
         };
+        // A semi, anti or inner join already checks the condition on this subquery, whose column is `exprs.len()`.
         conditions.retain(|part| kind == JoinType::Left || !part.columns().contains(&exprs.len()));
         for (right, on) in joins {
             let right = Box::new(right);

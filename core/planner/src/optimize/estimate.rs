@@ -106,6 +106,7 @@ pub(super) fn table_estimate(
 /// Returns the rows of a join whose condition holds for `share` of all pairs.
 pub(super) fn join_rows(kind: JoinType, left: f64, right: f64, share: f64) -> f64 {
     let pairs = left * right * share;
+    // The share of left rows with a match, if the number of matches has a Poisson distribution.
     let matched = 1.0 - (-right * share).exp();
     bounded_rows(match kind {
         JoinType::Inner => pairs,
@@ -118,6 +119,7 @@ pub(super) fn join_rows(kind: JoinType, left: f64, right: f64, share: f64) -> f6
 }
 
 /// Returns the cost of looking up one key.
+/// `table` estimates the columns of the table. Unless the key is unique, the rows are divided evenly among the distinct keys.
 pub(super) fn lookup_cost(lookup: &Lookup, table: &[ColumnEstimate]) -> f64 {
     let index = &lookup.scan.table.indexes[lookup.index];
     let columns = || {
@@ -149,6 +151,7 @@ pub(super) fn lookup_cost(lookup: &Lookup, table: &[ColumnEstimate]) -> f64 {
     SEEK + columns().next().map_or(1.0, |column| (column.table_rows / keys).max(1.0)) * each
 }
 
+/// Estimates the distinct combinations of `keys`. A key without statistics counts as 200 values, as in PostgreSQL.
 pub(super) fn group_count(input: &Estimate, keys: &[Expr]) -> f64 {
     let known = Selectivity { columns: &input.columns, now: 0 };
     keys.iter().map(|key| known.distinct(key).unwrap_or(200.0)).product::<f64>().min(input.rows)
@@ -233,6 +236,7 @@ pub(super) fn estimate(plan: &PhysicalPlan) -> Estimate {
     Estimate { rows: bounded_rows(result.rows), ..result }
 }
 
+/// Estimates a hash join or a nested loop from the estimates of its inputs. With look-ups, the right input costs only these.
 fn join_estimate(plan: &PhysicalPlan, kind: JoinType, left: Estimate, right: Estimate) -> Estimate {
     let (conditions, cost): (Vec<Expr>, f64) = match plan {
         PhysicalPlan::HashJoin { left_keys, right_keys, residual, lookup, .. } => {

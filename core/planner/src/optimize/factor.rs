@@ -8,6 +8,7 @@ use shardforge_value::expr::Expr;
 /// Larger conditions stay as they are, because the search is quadratic.
 const PARTS_MAX: usize = 64;
 
+/// Returns the ANDed parts of each branch of an OR. Returns `None` if the condition is no OR or is too large.
 fn branches(condition: &Expr) -> Option<Vec<Vec<Expr>>> {
     let Expr::Or(branches) = condition else { return None };
     let split = |branch: &Expr| {
@@ -22,6 +23,7 @@ fn branches(condition: &Expr) -> Option<Vec<Vec<Expr>>> {
         .filter(|all| (1..=PARTS_MAX).contains(&all.len()))
 }
 
+/// Builds an OR from the ANDed parts of its branches. Returns `None` if a branch is empty, because the OR is then always true.
 fn disjunction(branches: Vec<Vec<Expr>>) -> Option<Expr> {
     branches.into_iter().map(conjuncts::join).collect::<Option<_>>().map(Expr::Or)
 }

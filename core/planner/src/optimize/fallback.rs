@@ -18,6 +18,7 @@ const KEPT_ROWS_MAX: i64 = 10_000;
 const NODES_MAX: usize = 24;
 
 /// Whether a plan only joins and filters tables, so that it can run twice.
+/// `count` is LIMIT plus OFFSET. The plan must also be small and contain a filter. It is not changed.
 pub(super) fn applies(plan: &mut LogicalPlan, count: i64) -> bool {
     let is_plain = |node: &LogicalPlan| match node {
         LogicalPlan::Join { lateral, .. } => lateral.is_empty(),

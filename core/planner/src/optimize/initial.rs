@@ -37,6 +37,7 @@ pub(super) fn is_indexed(plan: &LogicalPlan, column: usize) -> bool {
     }
 }
 
+/// Whether a subquery has the same value for all rows: it only passes on parameters of an enclosing query.
 pub(super) fn is_row_independent(subquery: &Subquery<LogicalPlan>) -> bool {
     subquery.outer.iter().all(|(slot, value)| *value == Expr::Param(*slot))
 }

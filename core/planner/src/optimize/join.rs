@@ -59,6 +59,7 @@ pub(super) fn table_of(
 
 /// Joins two inputs on the conditions `on`. `ordered` means that the left rows are sorted and only the first
 /// of them are needed.
+/// `lateral` has the parameters of the right side, each with its value over the left row. They force a nested loop.
 pub(super) fn join(
     lowering: Lowering<'_>,
     kind: JoinType,
@@ -146,6 +147,8 @@ pub(super) fn join(
 
 /// Returns the index whose first columns are join keys or have a fixed value. A unique index with all columns is preferred,
 /// then the one with the most. Returns `None` if there is none.
+/// `keys` are over the columns of `table`. In the keys of the result, column `n` stands for the value of join key `n`.
+/// With `always`, the join keeps using the index however many left rows arrive.
 pub(super) fn lookup(
     lowering: Lowering<'_>,
     table: Option<&TableScan>,

@@ -39,6 +39,7 @@ pub(super) struct JoinGraph<'a> {
     joins: usize,
 }
 
+/// Whether a plan is an inner, left, semi or anti join that is not lateral. Filters and plain projections may be above it.
 fn is_join(mut plan: &LogicalPlan) -> bool {
     loop {
         plan = match plan {
@@ -56,6 +57,7 @@ fn is_join(mut plan: &LogicalPlan) -> bool {
     }
 }
 
+/// Splits a condition into its ANDed parts, over the graph's columns. `columns` has the graph's number of each input column.
 fn numbered(condition: Option<&Expr>, columns: &[usize]) -> Vec<Expr> {
     let mut parts = Vec::new();
     if let Some(condition) = condition {
@@ -140,6 +142,7 @@ impl<'a> JoinGraph<'a> {
     }
 
     /// Whether the written order joins a relation before all those with which it shares a condition.
+    /// After the shift by `at`, a set is 1 exactly if its condition reads this relation and no later one.
     pub(super) fn has_needless_product(&self) -> bool {
         (1..self.relations.len()).filter(|at| self.relations[*at].kind == JoinType::Inner).any(
             |at| {

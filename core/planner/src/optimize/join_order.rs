@@ -78,6 +78,7 @@ struct JoinPlanner<'a> {
 }
 
 /// Plans a join, unless its tables are small and the written order is good enough.
+/// `above` are the conditions on its result. With `None`, the caller lowers the join in its written order.
 pub(super) fn reordered(
     lowering: Lowering<'_>,
     plan: &LogicalPlan,
@@ -132,6 +133,7 @@ fn is_due(condition: RelationSet, left: RelationSet, right: RelationSet) -> bool
 }
 
 impl<'a> JoinPlanner<'a> {
+    /// Returns the planner, and a leaf for each relation. `wanted` marks the needed columns of the graph's output.
     fn new(
         graph: JoinGraph<'a>,
         lowering: Lowering<'a>,
@@ -235,6 +237,7 @@ impl<'a> JoinPlanner<'a> {
     }
 
     /// Plans a relation.
+    /// `at` is its position in the graph. `more` are further conditions, over its own columns.
     fn side(&self, at: usize, order: Option<Wanted<'_>>, more: Vec<Expr>) -> Side {
         let plan = self.graph.relations[at].plan;
         let (filters, needed) = self.own_part(at, more);
@@ -303,6 +306,7 @@ impl<'a> JoinPlanner<'a> {
     }
 
     /// Returns the cost and the strategy of planning the right side for each left row.
+    /// `has_keys` means that an equality joins the sides. Returns `None` if no range applies and no parameterized plan is cheap.
     fn lateral(
         &self,
         left: &JoinTree,
@@ -342,6 +346,7 @@ impl<'a> JoinPlanner<'a> {
     }
 
     /// Returns the cheapest join of two trees, if they may be joined.
+    /// With `keeps_order`, the result must have the order of `left`, so that side is not hashed.
     fn joined(
         &self,
         left: &Rc<JoinTree>,
@@ -415,6 +420,8 @@ impl<'a> JoinPlanner<'a> {
         }))
     }
 
+    /// Returns the cheapest tree of all relations, or `None` if no order is allowed.
+    /// `best` holds the cheapest tree of each set, indexed by its bits. Each division of a set into two parts is tried.
     fn exhaustive(&self, leaves: &[Rc<JoinTree>]) -> Option<Rc<JoinTree>> {
         let mut best: Vec<Option<Rc<JoinTree>>> = vec![None];
         for set in 1..=self.graph.all() as usize {
@@ -462,6 +469,8 @@ impl<'a> JoinPlanner<'a> {
     }
 
     /// Plans for the first rows: one table is read in the wanted order, and the others are joined to it.
+    /// `all_rows` estimates the whole join. Returns the position of that table, its new plan, and the tree.
+    /// Returns `None` without a limit, or if no single table gives the order.
     fn early_chain(
         &self,
         mut leaves: Vec<Rc<JoinTree>>,
@@ -473,6 +482,7 @@ impl<'a> JoinPlanner<'a> {
             wanted.keys,
             &self.graph.output.iter().copied().map(Expr::Column).collect::<Vec<_>>(),
         )?;
+        // If the keys read no column, the chain starts with the first relation.
         let set = keys.iter().fold(0, |set, key| set | self.graph.set_of(&key.expr)).max(1);
         let at = set.ilog2() as usize;
         if !set.is_power_of_two()

@@ -30,6 +30,7 @@ struct Searched {
 }
 
 impl Searched {
+    /// Returns a path as a search. Returns `None` for a skip scan, and for a path that no condition narrows.
     fn of(candidate: &ScanCandidate) -> Option<Self> {
         let skips = matches!(&candidate.path.access, Access::Range(range) if range.skips);
         (!skips && !candidate.path.narrowing.is_empty()).then(|| Self {
@@ -40,6 +41,7 @@ impl Searched {
         })
     }
 
+    /// Returns the cost of collecting the keys and then fetching their rows.
     fn total(&self) -> f64 {
         self.cost + self.rows * KEYED_ROW
     }

@@ -24,6 +24,7 @@ struct Keyset<'a> {
 }
 
 /// Returns the bound that a condition gives to some neighbouring columns of an index.
+/// `beyond` is `>` for a lower bound and `<` for an upper one. Only columns with the direction of the first one are used.
 pub(super) fn bound(
     condition: &Expr,
     beyond: CompareOp,
@@ -65,6 +66,7 @@ pub(super) fn bound(
 impl Keyset<'_> {
     /// Returns values of which one bounds a column, in the rows that pass the condition and have the bounds so far as their
     /// values. The list is empty if no such row exists.
+    /// Returns `None` if the condition does not bound the column.
     fn bounds(&self, condition: &Expr, column: usize) -> Option<Vec<Expr>> {
         budget::step();
         match condition {

@@ -38,6 +38,7 @@ pub(super) fn with_ties(
 }
 
 impl Lowering<'_> {
+    /// Lowers `input` with LIMIT and OFFSET. `needed` marks the columns that are read from the result.
     pub(super) fn limited(
         self,
         input: LogicalPlan,
@@ -113,6 +114,7 @@ impl Lowering<'_> {
     }
 
     /// Returns a plan whose rows contain the first `count` of an order.
+    /// `count` is LIMIT plus OFFSET, and `dropped` is OFFSET. The rows need not be sorted.
     fn top_candidates(
         self,
         mut input: LogicalPlan,
@@ -151,12 +153,15 @@ impl Lowering<'_> {
         let copy = (has_prefix && input.nodes().nth(64).is_none()).then(|| input.clone());
         let all = whole.lower(input, Vec::new(), needed.clone());
         let Some(copy) = copy.filter(|_| !order::is_given(&all, keys)) else { return all };
+        // Try an input that is sorted by the first key only. It is read to the end of the last wanted group of that key.
+        // It is used only if that is less than a quarter of all rows.
         let expected = estimate(&all);
         let rows = rows + expected.rows / group_count(&expected, &[keys[0].expr.clone()]);
         let partly = (4.0 * rows < expected.rows).then(|| {
             self.wanting(Some(Wanted::new(&keys[..1], Some(rows)))).trial(&copy, Vec::new(), needed)
         });
         let Some(partly) = partly.flatten() else { return all };
+        // Keep all rows that tie on the sorted keys, because the other keys decide which of them come first.
         match (1..keys.len()).take_while(|len| self.is_sorted(&partly, &keys[..*len])).last() {
             Some(len) => with_ties(partly, &keys[..len], count, false),
             None => all,
@@ -232,6 +237,7 @@ pub(super) fn first_rows(
     PhysicalPlan::Limit { input: Rc::new(input), limit, offset, ties: None, counts_groups: false }
 }
 
+/// Passes a limit to the scan below operators that remove no rows.
 /// With `may_drop`, the operators so far return each row once and have no effects. The scan then takes the offset.
 fn limit_scan(plan: &mut PhysicalPlan, limit: &Expr, offset: &mut Option<Expr>, may_drop: bool) {
     match plan {

@@ -116,6 +116,7 @@ impl<'a> Lowering<'a> {
         Lowering { order, ..self }
     }
 
+    /// As `lower`, but a join at the top of the plan keeps its written order.
     fn lower_level(
         self,
         plan: LogicalPlan,
@@ -193,6 +194,7 @@ impl<'a> Lowering<'a> {
         }
     }
 
+    /// Plans the scan of a table or a system view. An element of `needed` after the table's columns asks for row ids.
     fn scan(
         self,
         source: ScanSource,
@@ -263,6 +265,7 @@ impl<'a> Lowering<'a> {
         }
     }
 
+    /// Lowers a projection, and moves conditions and the wanted order below it. An unread value becomes NULL unless it is volatile.
     fn project(
         self,
         input: LogicalPlan,
@@ -303,6 +306,7 @@ impl<'a> Lowering<'a> {
         filtered(projected(input, exprs), above)
     }
 
+    /// Lowers the input of a sort, with the order as a hint. The result need not be sorted.
     pub(super) fn sort_input(
         self,
         input: LogicalPlan,
@@ -319,6 +323,8 @@ impl<'a> Lowering<'a> {
         self.wanting(Some(wanted)).lower(input, conjuncts, needed)
     }
 
+    /// Lowers the operator that appends the value of each subquery to each input row.
+    /// Subqueries become joins where possible, unless one supplies `ctid` values. Those that give a key run before the scan.
     fn apply(
         self,
         input: LogicalPlan,
@@ -379,6 +385,7 @@ impl<'a> Lowering<'a> {
         filtered(PhysicalPlan::Window { input, partition, order, calls }, above)
     }
 
+    /// Lowers calls of set-returning functions. With `ordinality` the rows are numbered, and no condition moves below the calls.
     fn expand(
         self,
         input: LogicalPlan,

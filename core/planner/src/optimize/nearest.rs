@@ -46,6 +46,7 @@ impl Lowering<'_> {
         if !matches!(access, Access::Nearest { .. }) || !self.is_sorted(&rows, first) {
             return None;
         }
+        // With further keys, rows at the same distance as the last one must reach the sort too. That needs a constant limit.
         if keys.len() == 1 {
             let input = Rc::new(limit::first_rows(rows, Some(limit.clone()), offset.cloned()));
             return Some(PhysicalPlan::Sort { input, keys });

@@ -129,6 +129,7 @@ pub(super) fn gives(
         ),
     };
     let Some(index) = table.indexes.get(at) else { return false };
+    // Equal entries of a secondary index are ordered by the primary key. `known` has the fixed and the already matched columns.
     let behind =
         table.primary().filter(|_| !index.primary && index.options.collation.rules.is_empty());
     let columns = index.columns.iter().chain(behind.iter().flat_map(|key| &key.columns));
@@ -158,6 +159,7 @@ pub(super) fn gives(
 }
 
 /// Whether the values of a key column arrive in the order that a sort would give them.
+/// `reverse` means that the index is read backwards. `no_null` means that the range excludes NULL in this column.
 fn is_in_order(
     table: &TableDescriptor,
     index: &IndexDescriptor,

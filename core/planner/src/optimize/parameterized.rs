@@ -69,6 +69,7 @@ pub(super) fn compared_parameter(
 }
 
 /// Plans the relation `at` with the conditions that join it to the relations `left`. The join still checks them.
+/// `filters` and `needed` are over the relation's own columns. Returns `None` if no condition gives a parameter.
 pub(super) fn path(
     graph: &JoinGraph<'_>,
     lowering: Lowering<'_>,

@@ -10,6 +10,7 @@ use shardforge_value::expr::Expr;
 use std::rc::Rc;
 
 impl Lowering<'_> {
+    /// Lowers UNION ALL, GROUP BY, INTERSECT or EXCEPT with conditions on its rows. They stay above any other operator.
     pub(super) fn push_down(
         self,
         plan: LogicalPlan,
@@ -85,6 +86,7 @@ impl Lowering<'_> {
         )
     }
 
+    /// Lowers DISTINCT. `on` has the keys of DISTINCT ON, and `None` means all columns. Conditions on the keys move below it.
     pub(super) fn distinct(
         self,
         input: LogicalPlan,

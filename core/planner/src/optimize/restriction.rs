@@ -64,6 +64,7 @@ pub(super) fn restrictions(
     found
 }
 
+/// Returns the column that a condition restricts, how it does so, and whether a key range checks the condition completely.
 fn restriction(
     table: KeyTypes<'_>,
     expr: &Expr,
@@ -114,6 +115,7 @@ fn widened_column(expr: &Expr) -> Option<usize> {
 type ImpliedBounds = (usize, [Option<Expr>; 2]);
 
 /// Returns the bounds of the texts that begin with the constant start of a pattern.
+/// `name LIKE 'ab%'` gives `ab` and `ac`. Returns `None` if the pattern begins with a wildcard.
 fn prefix_bounds(table: KeyTypes<'_>, condition: &Expr) -> Option<ImpliedBounds> {
     let (text, pattern, is_like) = match condition {
         Expr::Like { expr, pattern, escape: None, negated: false, case_insensitive: false } => {

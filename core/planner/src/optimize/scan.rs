@@ -127,6 +127,7 @@ impl<'a> ScanPlanner<'a> {
     }
 
     /// Returns the useful paths through one index.
+    /// `may_skip` adds skip scans, which visit each value of an index's first column.
     pub(super) fn candidates(&self, may_skip: bool) -> Vec<ScanCandidate> {
         let paths = access::paths(self.table, self.conjuncts, may_skip, self.lowering);
         let all = paths
@@ -136,6 +137,7 @@ impl<'a> ScanPlanner<'a> {
         all.filter(|candidate| candidate.cost.is_finite()).collect()
     }
 
+    /// Chooses among the indexes, their combinations, and a full scan by rows or by blocks. Vector indexes are not considered.
     fn best(&self) -> ScanCandidate {
         // Collect the paths through indexes. The lookup of a single key makes a search of several keys unnecessary.
         let planning = self.lowering.planning;
@@ -321,6 +323,7 @@ impl<'a> ScanPlanner<'a> {
         }
     }
 
+    /// Estimates the rows and the cost of a path. The cost is infinite for a skip scan that must not be used.
     fn candidate(&self, path: AccessPath) -> ScanCandidate {
         // A path that has the wanted order can end early, so it reads only a share of its rows.
         let all_rows = self.rows_of(&path);
@@ -399,6 +402,7 @@ pub(super) fn covers(
     }
     let included = Vec::from_iter(index.included(table));
     included.iter().for_each(|at| missing[*at] = false);
+    // Keys of some types lose details, such as the scale of a number. Such a key column must be in INCLUDE too.
     let is_exact = |at: usize| {
         missing[at] = false;
         is_exact(&table.columns[at].ty) || included.contains(&at)

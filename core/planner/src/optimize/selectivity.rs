@@ -71,6 +71,7 @@ fn share_below(bounds: &[Datum], value: &Datum) -> f64 {
 }
 
 impl<'a> Selectivity<'a> {
+    /// Returns the estimate of a column or of an indexed expression. A cast within one category of types is ignored.
     pub(super) fn column(self, whole: &Expr) -> Option<&'a ColumnEstimate> {
         match whole {
             Expr::Cast { expr, from, to, .. } if from.category() == to.category() => {
@@ -244,6 +245,8 @@ impl<'a> Selectivity<'a> {
         share.clamp(0.0, 1.0)
     }
 
+    /// Returns the share of rows with `left = right`. A constant is looked up among the common values.
+    /// Otherwise the share is one over the larger number of distinct values, or else over the rows of the smaller table.
     fn equal(self, left: &Expr, right: &Expr) -> f64 {
         if let Some(column) = self.statistics(left)
             && let Some(value) = self.constant(right)
@@ -292,6 +295,8 @@ impl<'a> Selectivity<'a> {
         }
     }
 
+    /// Returns the share of rows that match a LIKE pattern. The bounds of the histogram serve as a sample.
+    /// Returns `None` without statistics, or if the pattern is not a short constant.
     fn like(self, expr: &Expr, pattern: &Expr) -> Option<f64> {
         let column = self.statistics(expr)?;
         let pattern = self.constant(pattern)?;

@@ -149,6 +149,7 @@ fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> Conflic
     ConflictPlan { indexes, takes_all, update }
 }
 
+/// Plans how UPDATE or DELETE finds its rows. `assignments` and `returning` only decide which columns a scan reads.
 fn change(
     lowering: Lowering<'_>,
     source: bind::BoundChange,

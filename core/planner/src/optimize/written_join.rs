@@ -15,6 +15,7 @@ struct PlacedConditions {
     above: Vec<Expr>,
 }
 
+/// Divides the conditions of ON and of WHERE (`above`) among the inputs, the join, and a filter on its result.
 /// In an outer join, a condition of ON may move only to the side whose unmatched rows are dropped, and a condition of WHERE
 /// only to the other side.
 fn placed(
@@ -55,6 +56,8 @@ fn placed(
 }
 
 impl Lowering<'_> {
+    /// Lowers a join. `conjuncts` filter its result, and `read` marks the needed columns of that result.
+    /// `lateral` has the parameters of the right side, each with its value over the left row.
     pub(super) fn join(
         self,
         kind: JoinType,

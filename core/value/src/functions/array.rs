@@ -68,6 +68,7 @@ functions!(
         let mut shape = outer.shape();
         let lows = outer.lower_bounds();
         let inner_lows = inner.lower_bounds();
+        // The first dimension grows: by one if `inner` is like one element of `outer`, or by its length if both have alike elements.
         match smaller.split_first() {
             None => {}
             Some(_) if smaller == shape[1..] && *inner_lows == lows[1..] => shape[0] += 1,
@@ -211,6 +212,7 @@ functions!(
     #[sql(1286 array_fill(ANYELEMENT, INT4_ARRAY, INT4_ARRAY) -> ANYARRAY, Immutable, lax)]
     #[sql(1193 array_fill(ANYELEMENT, INT4_ARRAY) -> ANYARRAY, Immutable, lax)]
     fn fill(value: &Datum, lengths: &Datum, lows: &[Datum]) -> Outcome {
+        // `lows` is empty if the call omits the array of lower bounds. An `Option` would not distinguish that from a null.
         let shape = Vec::from_iter(
             dimension_list(lengths)?
                 .into_iter()
@@ -350,6 +352,7 @@ struct Finder<'a> {
 }
 
 impl<'a> Finder<'a> {
+    /// Prepares for a number of searches. It sorts the elements only if that costs less than one scan for each search.
     fn new(array: &'a Array, searches: usize) -> Self {
         let items = array.items.as_slice();
         let levels = items.len().checked_ilog2().unwrap_or(0) as usize + 1;

@@ -15,6 +15,7 @@ const ENCODED_BYTES_PER_UNIT: usize = 64;
 functions!(
     #[sql(9274 relabel(ANY, OID, OID) -> ANY, Immutable, internal)]
     fn relabel(value: &Datum, from: u32, to: u32) -> Outcome {
+        // A cast WITHOUT FUNCTION: the binary format of the type with the OID `from` is read as that of the type `to`.
         let [from, to] = [from, to].map(|type_oid| crate::types::DataType::from_oid(type_oid, -1));
         let (Some(from), Some(to)) = (from, to) else { return Ok(Datum::Null) };
         let mut bytes = Vec::new();

@@ -116,6 +116,7 @@ functions!(
     }
 );
 
+/// Returns a bit string of the type with the OID `ty`. Only the lowest bit of each byte counts, so `b'1'` and 1 both give a one.
 fn bits(ty: u32, bits: impl Iterator<Item = u8>) -> Outcome {
     let text: String = bits.map(|bit| char::from(b'0' | bit & 1)).collect();
     Ok(Compound::datum(ty, vec![Datum::text(&text)]))

@@ -47,6 +47,7 @@ functions!(
         let lower = Datum::text(&part.to_lowercase());
         let upper = Datum::text(&part.to_uppercase());
         let plain = |args: &[Datum]| call(for_text(function, args), args, context);
+        // `replace` and `split_part` ignore case by a regular expression that matches `part` literally.
         let escaped = part
             .chars()
             .flat_map(|c| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c]));
@@ -61,6 +62,7 @@ functions!(
             "translate" => {
                 plain(&[plain(&[string, lower, args[2].clone()])?, upper, args[2].clone()])
             }
+            // `split_part`
             _ => {
                 let parts = call_id(REGEXP_SPLIT, &[string, pattern, Datum::text("i")], context)?;
                 let at = usize::try_from(args[2].get::<i64>()? - 1).ok();

@@ -38,6 +38,7 @@ functions!(
     /// Only the letters of ASCII are letters in the locale C.
     #[sql(9349 ascii_case(TEXT, OID) -> TEXT, Immutable, internal)]
     fn ascii_case(value: &str, function: u32) -> Outcome {
+        // `function` is the OID of `upper`, `lower` or `initcap`.
         if function == UPPER {
             return text(value.to_ascii_uppercase());
         }
@@ -81,6 +82,7 @@ functions!(
         if matches!(function, LOWER | UPPER) {
             return convert(value, function);
         }
+        // The remaining OID is that of `initcap`. With ICU, these signs do not end a word, so `it's` becomes `It's`.
         let is_joining = |c: char| is_icu && "'’._".contains(c);
         let mut out = String::new();
         for word in value.split_inclusive(|c: char| !c.is_alphanumeric() && !is_joining(c)) {

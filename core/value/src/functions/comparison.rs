@@ -43,6 +43,7 @@ functions!(
     #[sql(14030 citext_pattern_gt(CITEXT, CITEXT) -> BOOL as "~>~", Immutable)]
     #[sql(14031 citext_pattern_ge(CITEXT, CITEXT) -> BOOL as "~>=~", Immutable)]
     fn compare_bytes(function: &FunctionDef, left: &Datum, right: &Datum) -> Outcome {
+        // The name of the operator contains each order that it accepts: `~<=~` accepts `<` and `=`.
         let sign = ['<', '=', '>'][(left.compare(right) as i32 + 1) as usize];
         Ok(Datum::Bool(function.operators[0].contains(sign)))
     }

@@ -111,6 +111,7 @@ functions!(
             _ => Zone::parse(zone.get::<&str>()?)?, // the time zone is given by its name
         };
         Ok(match moment {
+            // A `timetz` has no date, so the current offset of the zone applies. Its first number is the time in UTC.
             Datum::Compound(time) => {
                 let east = zone.offset_at(context.transaction_time);
                 let local = time.number(0) + i64::from(east) * 1_000_000;
@@ -262,6 +263,7 @@ functions!(
     #[sql(9203 round(ANYELEMENT, INT4) -> ANYELEMENT, Immutable, internal)]
     fn round_time(value: &Datum, digits: i64) -> Outcome {
         // CURRENT_TIMESTAMP takes any number of digits.
+        // For an interval, `digits` also encodes its fields, as in `INTERVAL DAY`.
         let has_fields = matches!(value, Datum::Interval(_) | Datum::Array(_));
         Ok(rounded(value, TimePrecision(digits.clamp(0, if has_fields { 255 } else { 6 }) as u8)))
     }
@@ -291,6 +293,7 @@ fn part(
     let (local, offset, type_name) = match value {
         Datum::Interval(interval) => return interval_part(field, interval).map(Some),
         Datum::Date(days) => (date_to_timestamp(*days), None, "date"),
+        // The second number of a `timetz` is its offset in seconds west of UTC. `offset` counts to the east.
         Datum::Compound(time) => {
             (local_time(time), Some(-time.number(1) as i32), "time with time zone")
         }
@@ -307,6 +310,7 @@ fn part(
         }
     };
     if is_infinite(local) {
+        // This call only checks the name of the field.
         date_part(field, 0, Some(0), type_name)?;
         let grows = matches!(
             canonical_unit(field).as_str(),
@@ -346,6 +350,7 @@ fn age_between(left: i64, right: i64) -> Outcome {
     }))
 }
 
+/// Rounds the seconds of a time, timestamp or interval, or of each element of an array. Halves are rounded away from zero.
 fn rounded(value: &Datum, precision: TimePrecision) -> Datum {
     let unit = 10i64.pow(6 - u32::from(precision.digits().unwrap_or(6)));
     // The sum overflows for infinite values.

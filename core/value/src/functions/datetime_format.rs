@@ -75,11 +75,13 @@ impl Clock {
         Self { is_interval: true, days, micros, year, month, day, ..Self::default() }
     }
 
+    /// Returns the text for one pattern. A word follows the case of the pattern: `MON` gives `JAN`, and `Mon` gives `Jan`.
     fn field(
         &self,
         Pattern { name, written, prefix, suffix }: Pattern<'_>,
     ) -> Result<String, SqlError> {
         if let Some((value, digits)) = self.number(name) {
+            // The prefix `FM` removes leading zeros, except from fractions of a second: `MS`, `US` and `FF1` to `FF6`.
             let is_bare = prefix.starts_with(['F', 'f'])
                 && !matches!(name, "MS" | "US")
                 && !name.starts_with('F');
@@ -155,6 +157,7 @@ impl Clock {
     /// Returns the text of another pattern, and its width. Returns `None` if an interval has no such field.
     fn word(&self, name: &str, is_padded: bool) -> Option<(String, usize)> {
         let is_late = usize::from(DAY_MICROS / 2 <= self.micros % DAY_MICROS);
+        // The months of a negative interval count back from December: `RM` shows -1 month as XII.
         let is_backward = self.is_interval && (self.month < 0 || self.year < 0);
         let month = (self.month - i64::from(!is_backward)).rem_euclid(12) as usize;
         let weekday = WEEKDAYS[day_of_week(self.days) as usize];

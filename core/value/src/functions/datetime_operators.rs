@@ -201,6 +201,7 @@ functions!(
     #[sql(1308 overlaps(TIME, TIME, TIME, TIME) -> BOOL, Immutable, lax)]
     #[sql(2041 overlaps(TIMESTAMP, TIMESTAMP, TIMESTAMP, TIMESTAMP) -> BOOL, Immutable, lax)]
     fn overlaps(start: &Datum, end: &Datum, other_start: &Datum, other_end: &Datum) -> Outcome {
+        // Null sorts last, so an unknown bound becomes the end of its period. The period that starts first is `start` to `end`.
         let mut periods =
             [(start, end), (other_start, other_end)].map(|(a, b)| (a.min(b), a.max(b)));
         periods.sort();

@@ -168,6 +168,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the input by a template, and stores the value of each field in `slots`.
     fn read(&mut self, template: &str) -> Result<(), SqlError> {
         // Strict mode accepts only the standard separators in the template.
         let is_odd = |item: &TemplateItem<'_>| matches!(item, TemplateItem::Plain(c) if !"-./,':; ".contains(*c));
@@ -214,6 +215,7 @@ impl Reader<'_> {
                     self.advance(1);
                 }
                 TemplateItem::Plain(c) if is_separator(c) => self.skipped -= 1,
+                // Other text of the template consumes any one character. A blank that was already skipped counts as that character.
                 _ if 0 < self.skipped => self.skipped -= 1,
                 TemplateItem::Plain(_) | TemplateItem::Quoted(_) => self.advance(1),
             }
@@ -277,6 +279,7 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Reads a numeric field, and returns its slot and value. With `is_exact`, the number must have the width of its pattern.
     fn number(&mut self, pattern: Pattern<'_>, is_exact: bool) -> Result<(Slot, i64), SqlError> {
         let Pattern { name, written, suffix, .. } = pattern;
         let Some((slot, width)) = numeric(name) else {
@@ -302,7 +305,9 @@ impl Reader<'_> {
                     _ => 1_000,
                 };
             }
+            // ISO weekdays count from Monday. The slot counts from Sunday.
             Slot::Weekday if name == "ID" => value = if value < 7 { value + 1 } else { 1 },
+            // The digits are a fraction: `SS.MS` reads `12.3` as 300 milliseconds.
             Slot::Millis => value *= missing(3, len),
             Slot::Micros => (value, self.unit) = (value * missing(6, len), missing(6, width)),
             _ => {} // the number is the value
@@ -361,6 +366,7 @@ impl Reader<'_> {
     }
 
     /// Returns the year. Year 0 is 1 BC, which is the default.
+    /// `CC` applies only if the year is missing or its pattern has at most two digits. Century 21 alone gives 2001, and with `YY` 05, 2005.
     fn year(&self) -> i64 {
         let sign = 1 - 2 * self.get(Slot::Era);
         let year = self.get(Slot::Year);
@@ -385,6 +391,7 @@ impl Reader<'_> {
         if let Some(julian) = given(Slot::Julian) {
             return Ok(Some(julian + i64::from(DATE_MIN)));
         }
+        // A week or a day of the year determines the date, unless both the month and its day are above 1.
         let year_day = first_of_week(Slot::Week).or(given(Slot::YearDay));
         let Some(year_day) = year_day.filter(|_| month <= 1 || day <= 1) else {
             let fits = (1..=12).contains(&month) && (1..=days_in_month(year, month)).contains(&day);

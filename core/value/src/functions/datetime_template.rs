@@ -89,6 +89,7 @@ pub(super) fn literal(rest: &mut &str, is_quoted: &mut bool) -> Option<char> {
     found
 }
 
+/// Removes a pattern with its modifiers, such as `FMDDth`, from `rest`. Returns `None` if there is none; a prefix is removed even then.
 fn pattern<'a>(rest: &mut &'a str) -> Option<Pattern<'a>> {
     let prefix = modifier(rest, &["FM", "fm", "TM", "tm"]);
     let text = *rest;

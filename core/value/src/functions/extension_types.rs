@@ -45,6 +45,7 @@ functions!(
     #[sql(15505 sparsevec_ge(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
     fn holds(left: &Datum, right: &Datum, function: &FunctionDef) -> Outcome {
         use CompareOp::{Eq, Ge, Gt, Le, Lt, Ne};
+        // The last digit of each OID above selects the comparison.
         let op = [Eq, Ne, Lt, Le, Gt, Ge][function.oid as usize % 10];
         Ok(Datum::Bool(op.holds(left.compare(right))))
     }

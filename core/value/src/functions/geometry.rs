@@ -82,6 +82,7 @@ functions!(
 
     #[sql(1435 path_add(PATH, PATH) -> PATH as "+", Immutable)]
     fn concatenated(a: Figure, b: Figure) -> Outcome {
+        // The flag of a path is true if it is closed. Only open paths can be joined.
         let (Figure::Path(a, false), Figure::Path(b, false)) = (a, b) else {
             return Ok(Datum::Null);
         };
@@ -253,6 +254,7 @@ fn point_or_null(point: Option<Point>) -> Outcome {
     Ok(point.map_or(Datum::Null, |point| Figure::Point(point).datum()))
 }
 
+/// Applies `moved` to each point of a point, box, circle or path, and `scaled` to the radius of a circle.
 fn transformed(
     shape: Figure,
     moved: impl Fn(Point) -> Result<Point, SqlError>,
@@ -274,6 +276,7 @@ fn complex_product(a: Point, b: Point) -> Result<Point, SqlError> {
     ))
 }
 
+/// Adds two coordinates, and fails on an overflow. Opposite numbers skip `checked`, which would take their sum for an underflow.
 fn sum(a: f64, b: f64) -> Result<f64, SqlError> {
     if a == -b { Ok(a + b) } else { checked(a + b, a, b) }
 }

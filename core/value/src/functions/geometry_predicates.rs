@@ -221,6 +221,7 @@ functions!(
     #[sql(996 lseg_perp(LSEG, LSEG) -> BOOL as "?-|", Immutable)]
     #[sql(1409 isperp(LSEG, LSEG) -> BOOL, Immutable)]
     fn perpendicular_segments(a: Segment, b: Segment) -> Outcome {
+        // `slopes` returns the slope of a segment and that of a perpendicular line.
         Ok(Datum::Bool(is_near(a.slopes().0, b.slopes().1)))
     }
 
@@ -233,6 +234,7 @@ functions!(
     #[sql(1413 isperp(LINE, LINE) -> BOOL, Immutable)]
     #[sql(1497 line_perp(LINE, LINE) -> BOOL as "?-|", Immutable)]
     fn perpendicular_lines(Equation(a): Equation, Equation(b): Equation) -> Outcome {
+        // An equation holds A, B and C of `Ax + By + C = 0`. The product of the slopes is -1, unless one line is vertical.
         let are_axes = is_zero(a[0]) && is_zero(b[1]) || is_zero(a[1]) && is_zero(b[0]);
         Ok(Datum::Bool(are_axes || is_near(a[0] * b[0] / (a[1] * b[1]), -1.0)))
     }

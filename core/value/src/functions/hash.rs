@@ -163,6 +163,7 @@ impl TypeHasher {
         Ok(hash.wrapping_mul(31).wrapping_add(self.value(value, ty)?))
     }
 
+    /// Returns the hash of a value. `ty` is the OID of its type, or 0. It only distinguishes `"char"` and `oidvector`.
     fn value(self, value: &Datum, ty: u32) -> Result<u64, SqlError> {
         Ok(match value {
             Datum::Null => 0,
@@ -197,6 +198,7 @@ impl TypeHasher {
         })
     }
 
+    /// Returns the hash of an address, a range or another compound value. The patterns match the bytes of its binary format.
     fn compound(self, value: &Compound) -> Result<u64, SqlError> {
         let mut bytes = Vec::new();
         value.write_binary(&mut bytes);
@@ -223,6 +225,7 @@ impl TypeHasher {
         })
     }
 
+    /// Returns `hash` combined with each key and scalar of the value. The two masks mark the start of an array and of an object.
     /// The parser of JSON limits the depth of this recursion.
     fn with_json(self, hash: u64, value: &Json<'_>) -> Result<u64, SqlError> {
         let text = |string: &str| seeded_hash(string.as_bytes(), self.seed);

@@ -24,6 +24,7 @@ use crate::types::compound::hstore::{datum, get, pairs};
 functions!(
     #[sql(14213 hstore(RECORD) -> HSTORE, Immutable, lax, bind(BindHook::RowFields))]
     fn of_row(row: &Datum, sample: Option<&Array>, context: &EvalContext<'_>) -> Outcome {
+        // The binder adds `sample`, an empty array of the row's type. It supplies the names of the fields if the row is null.
         let (ty, values) = match (row, sample.map(|sample| &sample.element)) {
             (Datum::Record(record), _) => (&record.ty, &record.values[..]),
             (_, Some(DataType::Row(ty))) => (ty, &[][..]),
@@ -49,6 +50,7 @@ functions!(
         let values = given.get(1).unwrap_or(&Datum::Null).listed();
         let wrong = |message: &str| Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
         let pairs: Vec<_> = match given {
+            // A single array can have two dimensions. Two arrays can have only one each.
             _ if given.iter().any(|argument| 3 < argument.shape().len() + given.len()) => {
                 return wrong("wrong number of array subscripts");
             }
@@ -57,6 +59,7 @@ functions!(
             }
             [_] if keys.len() % 2 == 1 => return wrong("array must have even number of elements"),
             [_] => keys.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect(),
+            // `listed` turns a null array into one null. `cycle` repeats it for each key.
             [_, second] if second.is_null() || keys.len() == values.len() => {
                 keys.iter().cloned().zip(values.iter().cloned().cycle()).collect()
             }
@@ -101,6 +104,7 @@ functions!(
 
     #[sql(14221 hs_concat(HSTORE, HSTORE) -> HSTORE as "||", Immutable)]
     fn hs_concat(left: &Compound, right: &Compound) -> Outcome {
+        // `datum` keeps the first pair with each key, so the values of `right` replace those of `left`.
         let all = datum(pairs(right).chain(pairs(left)).collect());
         check_array(all.size_bytes())?;
         Ok(all)
@@ -170,6 +174,7 @@ functions!(
         sample: Option<&Array>,
         context: &EvalContext<'_>,
     ) -> Outcome {
+        // The binder adds `sample`, an empty array of the result's type. It supplies the fields if `base` is null.
         let (ty, mut values) = match (base, sample.map(|sample| &sample.element)) {
             (Datum::Record(record), _) => (&record.ty, record.values.clone()),
             (_, Some(DataType::Row(ty))) => (ty, vec![Datum::Null; ty.fields.len()]),
@@ -184,6 +189,7 @@ functions!(
         for (at, ((name, field), value)) in ty.fields.iter().zip(&mut values).enumerate() {
             if let Some(given) = get(map, &Datum::text(name)) {
                 *value = size.counted(given.as_str().map_or(Ok(Datum::Null), |text| {
+                    // This is `None` unless the field has a type like `INTERVAL DAY`, which changes how the text is read.
                     let interval = ty.interval_at(at, text, context.style);
                     interval.unwrap_or_else(|| parse_text(field, text, &context.moment()))
                 })?)?;

@@ -269,6 +269,7 @@ fn as_written(found: Option<&str>) -> Outcome {
     Ok(found.map_or(Datum::Null, |found| Datum::Json(found.into())))
 }
 
+/// Returns a JSON value as `->>` does: a string without its quotes and escapes, and null for a missing value or a JSON null.
 fn plain(found: Option<&str>) -> Outcome {
     let Some(found) = found else { return Ok(Datum::Null) };
     if kind(found) == JsonKind::Null {

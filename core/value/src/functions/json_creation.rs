@@ -189,6 +189,7 @@ fn iso<'a>(context: &EvalContext<'a>) -> EvalContext<'a> {
 }
 
 /// Returns an object whose keys and values alternate in the arguments.
+/// `type_name` is `json` or `jsonb`. It only changes the texts of errors.
 pub(super) fn object(
     type_name: &str,
     values: &[Datum],

@@ -75,6 +75,7 @@ impl Selection {
 }
 
 impl FromArguments<'_> for Selection {
+    /// Takes the arguments `target`, `path`, `vars` and `silent`, and evaluates the path. The operators lack the last two, and are silent.
     fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
         let target = arguments.take::<&str>()?;
         let path = parse(arguments.take::<&str>()?)?;
@@ -85,10 +86,12 @@ impl FromArguments<'_> for Selection {
             return Err(invalid("\"vars\" argument is not an object").detail(detail));
         }
         let is_silent = arguments.take::<Option<bool>>()?.unwrap_or(true);
+        // Only the STABLE variants, such as `jsonb_path_query_tz`, may use the time zone of the session.
         let session =
             (arguments.function.volatility == Volatility::Stable).then_some(arguments.context);
         let mut values = Vec::new();
         let outcome = PathRun::new(&path, target, variables, session).all(&mut values);
+        // An error of the data (class 22) is kept in `error`. Any other error fails the call at once.
         caught(outcome.clone())?;
         Ok(Self { values, error: outcome.err(), is_silent, is_strict: path.strict })
     }

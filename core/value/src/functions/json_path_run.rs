@@ -75,6 +75,7 @@ impl<'a> PathRun<'a> {
     pub(super) fn all(&self, out: &mut Vec<String>) -> Result<(), SqlError> {
         let here = Here { current: self.root, last: None, is_descendant: false };
         let outcome = self.collect(&self.path.root, here, out);
+        // During the evaluation, a date or time has the OID of its type after its JSON string. Remove that OID.
         for item in out {
             item.truncate(time_of(item).map_or(item.len(), |(json, _)| json.len()));
         }
@@ -92,6 +93,7 @@ impl<'a> PathRun<'a> {
         self.collect(expr, here, &mut out).map(|()| out)
     }
 
+    /// Writes the values of an expression to `out` as JSON texts. `out` must be empty, because `steps` takes its contents as input.
     fn collect(
         &self,
         expr: &PathExpr,
@@ -292,6 +294,7 @@ impl<'a> PathRun<'a> {
         }
     }
 
+    /// Adds the elements that subscripts such as `[0, 2 to last]` select. A range without an end is a single subscript.
     fn elements(
         &self,
         item: &str,
@@ -499,6 +502,8 @@ impl<'a> PathRun<'a> {
     }
 
     /// Whether a condition is true for one of the values of an expression.
+    /// `test` returns one result for each value of the other operand. `None` means unknown.
+    /// If both true and unknown occur, the result is true in lax mode and unknown in strict mode.
     fn any(
         &self,
         expr: &PathExpr,

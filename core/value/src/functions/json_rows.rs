@@ -130,6 +130,7 @@ functions!(
 );
 
 /// Converts a JSON value to a type. The fields of a row that the value lacks come from `base`.
+/// `key` is the name of the value in its object. Only errors use it.
 pub(super) fn typed(
     key: &str,
     value: &str,

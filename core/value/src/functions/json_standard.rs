@@ -29,6 +29,7 @@ const NO_WRAPPER: &str =
 functions!(
     #[sql(9660 is_json(TEXT, TEXT, BOOL) -> BOOL, Immutable, internal)]
     fn is_json(text: &str, wanted: &str, is_unique: bool) -> Outcome {
+        // `wanted` is the word after IS JSON: `value`, `scalar`, `array` or `object`. `is_unique` stands for WITH UNIQUE KEYS.
         let found = if is_scalar(text) { "scalar" } else { kind(text).name() };
         let keys =
             |()| if is_unique { check_keys(text, true, WorkBudget::begin()) } else { Ok(()) };
@@ -51,6 +52,7 @@ functions!(
         values: &[Datum],
         context: &EvalContext<'_>,
     ) -> Outcome {
+        // `skips_nulls` stands for ABSENT ON NULL, and `is_unique` for WITH UNIQUE KEYS. The keys and values of an object alternate.
         if is_object && values.iter().step_by(2).any(Datum::is_null) {
             let message = "null value not allowed for object key";
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
@@ -81,6 +83,7 @@ functions!(
         }
         let built = build(is_object, skips_nulls, is_unique, &values, context)?;
         let text: &str = built.get()?;
+        // The aggregates have their own layout: blanks inside braces, and line breaks between elements that are arrays or rows.
         if values.is_empty() {
             return Ok(Datum::Null);
         } else if is_object {
@@ -108,6 +111,8 @@ functions!(
         empty: &Array,
         context: &EvalContext<'_>,
     ) -> Outcome {
+        // `needs_item` stands for ERROR ON EMPTY. `found.is_silent` is false for ERROR ON ERROR.
+        // `wrapper` is the least number of items that are wrapped in an array, or 0 for no wrapper.
         let DataType::Row(row) = &empty.element else { return Ok(Datum::Null) };
         let result = |behavior, value| Ok(Record::datum(row, vec![behavior, value]));
         let is_decided = found.error.is_none() || !found.is_strict && !found.values.is_empty();
@@ -162,6 +167,7 @@ fn is_scalar(text: &str) -> bool {
 }
 
 /// Fails with 22030 if an object in a valid text has a key twice.
+/// With `descends`, it also checks nested values. Otherwise the message names the key.
 fn check_keys(text: &str, descends: bool, budget: WorkBudget) -> Result<(), SqlError> {
     let mut keys = BTreeSet::new();
     for (key, value) in parts(text).into_iter().flatten() {
@@ -188,6 +194,7 @@ fn single(mut items: Vec<String>, wrapper: i64, mode: &str) -> Result<String, Sq
     only.map_or_else(|| fail("22034", if mode == "value" { NO_SCALAR } else { NO_WRAPPER }), Ok)
 }
 
+/// Converts a JSON item to `ty`. `mode` is `value` for JSON_VALUE, and `keep` or `omit` for JSON_QUERY with KEEP or OMIT QUOTES.
 fn converted(item: &str, mode: &str, ty: &DataType, context: &EvalContext<'_>) -> Outcome {
     let read = |text: &str| cast(&Datum::text(text), &DataType::Unknown, ty, false, context);
     match (mode, kind(item), ty) {
@@ -213,6 +220,7 @@ struct TableRun<'a> {
 
 impl TableRun<'_> {
     /// Adds the rows of a path. An item has the rows of all its nested paths, or else one row.
+    /// `at` is the index of the path, and `root` the JSON text that it reads. `row` holds the current items of the paths around it.
     fn add(
         &self,
         at: usize,

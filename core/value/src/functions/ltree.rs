@@ -50,6 +50,7 @@ functions!(
         let start = start.unwrap_or(0);
         let start = (if start < 0 { all.len() as i64 + start } else { start })
             .clamp(0, all.len() as i64) as usize;
+        // With a dot at both ends, a search in the text matches only whole labels. The dots before the match give its position.
         let rest = format!(".{}.", all[start..].join("."));
         let found = rest.find(&format!(".{}.", part.text())).filter(|_| !part.text().is_empty());
         Ok(found.map_or(Datum::Int4(-1), |at| int(start + rest[..at].matches('.').count())))

@@ -144,12 +144,14 @@ functions!(
 
     #[sql(2731 asind(FLOAT8) -> FLOAT8, Immutable)]
     fn asind(x: f64) -> Outcome {
+        // The result for 0.5 must be exactly 30. The conversion from radians has a rounding error.
         let angle = if x.abs() == 0.5 { 60.0 * x } else { inverse(x)?.asin().to_degrees() };
         float(angle, x.is_finite())
     }
 
     #[sql(2732 acosd(FLOAT8) -> FLOAT8, Immutable)]
     fn acosd(x: f64) -> Outcome {
+        // The result for 0.5 must be exactly 60. The conversion from radians has a rounding error.
         let angle = if x.abs() == 0.5 { 90.0 - 60.0 * x } else { inverse(x)?.acos().to_degrees() };
         float(angle, x.is_finite())
     }
@@ -180,6 +182,7 @@ functions!(
 
     #[sql(1598 random() -> FLOAT8, Volatile)]
     fn random(context: &EvalContext<'_>) -> Outcome {
+        // After `setseed`, the session has its own repeatable sequence. Otherwise 53 random bits fill the mantissa.
         if let Some(session) = context.session
             && let Some(mut rng) = session.seeded.get()
         {
@@ -233,12 +236,14 @@ functions!(
     #[sql(2737 tand(FLOAT8) -> FLOAT8, Immutable)]
     fn tand(x: f64) -> Outcome {
         let x = trigonometric(x)? % 360.0;
+        // Adding 0.0 turns a negative zero into zero.
         Ok(Datum::Float8(sine_of_degrees(x) / sine_of_degrees(90.0 - x) + 0.0))
     }
 
     #[sql(2738 cotd(FLOAT8) -> FLOAT8, Immutable)]
     fn cotd(x: f64) -> Outcome {
         let x = trigonometric(x)? % 360.0;
+        // Adding 0.0 turns a negative zero into zero.
         Ok(Datum::Float8(sine_of_degrees(90.0 - x) / sine_of_degrees(x) + 0.0))
     }
 
@@ -296,6 +301,7 @@ functions!(
         if let Some((_, message)) = problems.into_iter().find(|(holds, _)| *holds) {
             return Err(domain("2201G", message));
         }
+        // The bounds can ascend or descend. A value before `first` is in bucket 0, and one from `last` on is in bucket `count + 1`.
         if value.cmp(&first) == first.cmp(&last) {
             return Ok(Datum::Int4(0));
         }
@@ -441,6 +447,7 @@ fn trigonometric(x: f64) -> Result<f64, SqlError> {
     if x.is_infinite() { Err(beyond("input is out of range")) } else { Ok(x) }
 }
 
+/// Checks the argument of `asin`, `acos` or `atanh`, and returns it.
 fn inverse(x: f64) -> Result<f64, SqlError> {
     if !(-1.0..=1.0).contains(&x) && !x.is_nan() {
         Err(beyond("input is out of range"))

@@ -46,6 +46,7 @@ functions!(
     #[sql(4247 multirange_overlaps_range(ANYMULTIRANGE, ANYRANGE) -> BOOL as "&&", Immutable)]
     #[sql(4248 multirange_overlaps_multirange(ANYMULTIRANGE, ANYMULTIRANGE) -> BOOL as "&&", Immutable)]
     fn overlaps(a: &Compound, b: &Compound) -> Outcome {
+        // `RangeValue::of` gives the outermost bounds of one side. `within` skips the ranges of the other side that are outside them.
         let left = RangeSet::within(a, &RangeValue::of(b));
         let right = RangeSet::within(b, &RangeValue::of(a));
         Ok(Datum::Bool(!left.intersection(&right).ranges.is_empty()))
@@ -68,6 +69,7 @@ functions!(
 
     #[sql(4249 multirange_contains_elem(ANYMULTIRANGE, ANYELEMENT) -> BOOL as "@>", Immutable)]
     fn contains_value(outer: &Compound, value: &Datum) -> Outcome {
+        // The edges just before and just after the value form a range of only that value. `within` finds the ranges that overlap it.
         let [low, high] = [false, true].map(|side| RangeEdge::Beside(value.clone(), side));
         Ok(Datum::Bool(!RangeSet::within(outer, &RangeValue { low, high }).ranges.is_empty()))
     }

@@ -11,6 +11,7 @@ use crate::types::type_table::oid;
 functions!(
     #[sql(699 host(INET) -> TEXT, Immutable)]
     fn host(value: InetAddress) -> Outcome {
+        // `text(false)` omits a prefix that is as long as the address.
         Ok(Datum::text(&InetAddress { prefix: value.width(), ..value }.text(false)))
     }
 
@@ -36,6 +37,7 @@ functions!(
 
     #[sql(696 netmask(INET) -> INET, Immutable)]
     fn netmask(value: InetAddress) -> Outcome {
+        // With the prefix 0, the host mask has all bits of the address family.
         let address = InetAddress { prefix: 0, ..value }.host_mask() ^ value.host_mask();
         Ok(InetAddress { address, prefix: value.width(), ..value }.datum(oid::INET))
     }

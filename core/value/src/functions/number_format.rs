@@ -30,6 +30,7 @@ functions!(
         if format.parts.contains(&Part::Exponent) {
             return text(scientific(&number, &format)?);
         }
+        // Each digit after `V` multiplies the number by ten: `99V99` shows 12 as 1200.
         let number = match format.shift {
             Some(before) => {
                 number.mul(&Numeric::parse(&format!("1e{}", format.before - before))?)?
@@ -207,6 +208,7 @@ impl Format {
         Ok(out)
     }
 
+    /// Appends the pattern `word`, whose kind is `part`. For an `S` before the point, `sign_before` gets the number of digits before it.
     fn add(
         &mut self,
         word: &str,
@@ -257,6 +259,7 @@ impl Format {
     }
 
     /// Whether the format contains a sign pattern of its own, so that the number has none.
+    /// The first flag is for a plus sign (`PL` or `SG`), and the second for a minus sign (`MI` or `SG`).
     fn has_own_sign(&self) -> (bool, bool) {
         let has = |part: &Part| self.parts.contains(part);
         (has(&Part::Plus) || has(&Part::PlusMinus), has(&Part::Minus) || has(&Part::PlusMinus))
@@ -333,6 +336,7 @@ impl<'a> Writer<'a> {
         })
     }
 
+    /// Writes a blank for padding, unless the format has `FM`.
     fn blank(&mut self) {
         if !self.format.fills {
             self.out.push(' ');
@@ -347,10 +351,12 @@ impl<'a> Writer<'a> {
             && self.format.after != 0
     }
 
+    /// Whether `FM` removes all digits after the point, as `FM9.9` does for 1.
     fn ends_with_point(&self) -> bool {
         self.last.is_some_and(|last| self.digits.get(last) == Some(&b'.'))
     }
 
+    /// Writes the leading sign if the number begins at this place. `closing_sign` writes a sign that follows the number.
     fn sign(&mut self) {
         let begins = self.blanks <= self.place || self.format.zero_start == Some(self.place);
         if self.sign_written || !begins || self.hides_zero() && !self.ends_with_point() {
@@ -471,12 +477,14 @@ fn scientific(number: &Numeric, format: &Format) -> Result<String, SqlError> {
     if !number.is_finite() {
         return Ok(format!(" {}.{}", "#".repeat(format.before), "#".repeat(format.after + 4)));
     }
+    // The digits of a `Numeric` have the base 10000, and `weight` is the exponent of the first one.
     let exponent = number
         .digits()
         .first()
         .map_or(0, |first| i32::from(number.weight()) * 4 + first.ilog10() as i32);
     let rounded = number.round(format.after as i32 - exponent)?.abs().to_string().replace('.', "");
     let digits = rounded.trim_matches('0');
+    // Rounding can turn 9.99 into 10.0. The exponent then stays, and the mantissa has two digits before the point.
     let is_carried = digits == "1" && number.digits()[0].to_string().starts_with('9');
     let mantissa = Numeric::parse(&format!("0.{digits}0e{}", 1 + u8::from(is_carried)))?
         .round(format.after as i32)?;

@@ -66,6 +66,7 @@ fn no_des() -> SqlError {
     SqlError::unsupported("a password hash with DES").hint("Use gen_salt('bf').")
 }
 
+/// Encodes bytes in the base64 alphabet of bcrypt, without padding.
 fn bcrypt_digits(bytes: &[u8]) -> String {
     let digit = |bit: usize| {
         let pair =
@@ -76,6 +77,7 @@ fn bcrypt_digits(bytes: &[u8]) -> String {
 }
 
 /// Returns the cost and the salt at the start of a hash.
+/// That start has the form `$2a$06$` with 22 digits of salt after it. Returns `None` if the cost or the salt is invalid.
 fn bcrypt_setting(hash: &str) -> Option<(u32, [u8; 16])> {
     let cost =
         hash.get(4..7)?.strip_suffix('$').filter(|cost| !cost.starts_with('+'))?.parse().ok()?;
@@ -104,6 +106,8 @@ fn bcrypt(password: &str, setting: &str) -> Outcome {
     ))
 }
 
+/// Returns the hash `$1$salt$digits` of the method md5crypt. `setting` is the text after `$1$`; at most 8 bytes of it are the salt.
+/// The method fixes the inputs of each round and the order of the bytes in the result.
 fn md5_crypt(password: &[u8], setting: &str) -> Outcome {
     let end = setting.find('$').unwrap_or(setting.len()).min(8);
     let shown = setting.get(..end).ok_or_else(|| invalid("invalid salt"))?;

@@ -136,6 +136,7 @@ functions!(
             let mut matches = Matches::default();
             while let Some(found) = matches.next(search, string)? {
                 let groups = search.groups(string, found)?;
+                // Group 0 is the whole match. It is returned only if the pattern has no other group.
                 let first = usize::from(1 < groups.len());
                 rows.push(Datum::array(DataType::Text, captured(string, groups, first)))?;
                 if !flags.global {
@@ -328,6 +329,7 @@ fn matches_folded(string: &str, pattern: &str) -> Result<bool, SqlError> {
     like_matches(&string.to_lowercase(), &pattern.to_lowercase(), Some('\\'))
 }
 
+/// Whether a regular expression matches a part of the string. With `fold`, it ignores case.
 fn found(string: &str, pattern: &str, fold: bool) -> Result<bool, SqlError> {
     with_regex(pattern, fold, |search| search.is_match(string))
 }
@@ -340,6 +342,7 @@ struct Flags {
 }
 
 impl Flags {
+    /// Calls `search` with the compiled pattern. Options other than a single `i` are put before the pattern, as in `(?in)`.
     fn search<T>(
         &self,
         pattern: &str,

@@ -99,6 +99,7 @@ pub fn pgp_convert(name: &str, args: &[Datum], rng: &mut SecretRng) -> Outcome {
     let mut rest = &args[2..];
     let encrypts = name.contains("encrypt");
     let mut next = || rest.split_off_first()?.as_str();
+    // The optional arguments are the password of the secret key, only for `pgp_pub_decrypt`, and then the options.
     let secret = match name.starts_with("pgp_sym") {
         true => PgpSecret::Password(key),
         false => PgpSecret::Key(key, if encrypts { None } else { next().map(str::as_bytes) }),

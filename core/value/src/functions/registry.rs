@@ -293,6 +293,7 @@ pub fn by_id(id: FunctionId) -> Option<&'static FunctionDef> {
     REGISTRY.index.get(&id.0).copied()
 }
 
+/// Returns the items whose `key` equals `name`. The slice must be sorted by that key.
 fn run_of<T>(sorted: &'static [T], name: &str, key: impl Fn(&T) -> &str) -> &'static [T] {
     let start = sorted.partition_point(|item| key(item) < name);
     let len = sorted[start..].iter().take_while(|item| key(item) == name).count();

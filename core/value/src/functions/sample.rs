@@ -29,6 +29,7 @@ functions!(
     }
 );
 
+/// Whether a row is in the sample. `bits` is a random number or the hash of the row; its low 32 bits are read as a fraction of one.
 fn is_chosen(percent: Option<f64>, bits: u64) -> Outcome {
     let message = match percent {
         Some(percent @ 0.0..=100.0) => {

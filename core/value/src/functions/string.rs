@@ -257,6 +257,7 @@ fn charge_characters(string: &str) {
     work::charge((string.len() / CHARACTERS_PER_UNIT) as u64);
 }
 
+/// Returns the character that a change of case has `mapped` `c` to, or `c` itself if the change gives several characters.
 fn single(c: char, mut mapped: impl Iterator<Item = char>) -> char {
     match (mapped.next(), mapped.next()) {
         (Some(one), None) => one,

@@ -15,6 +15,7 @@ use crate::types::json::{Change, canonical, follow, parts};
 functions!(
     #[sql(9570 nest(ANYARRAY) -> ANYARRAY, Immutable, lax, internal)]
     fn nest(empty: &Datum, items: &[Datum]) -> Outcome {
+        // `ARRAY[a, b]` for a domain over an array: the items stay elements, and add no dimension. `empty` supplies their type.
         let Datum::Array(empty) = empty else { return Ok(Datum::Null) };
         let mut all = ArrayBuilder::default();
         items.iter().try_for_each(|element| all.push(element.clone()))?;
@@ -103,6 +104,7 @@ fn with_coordinates(old: &Datum, at: &Datum, new: &Datum) -> Outcome {
 }
 
 /// Sets a member of a JSON value, and creates the objects and arrays on its path.
+/// `old` is `None` if the value is missing. `level` is the position of the first step in the whole path, for errors.
 fn with_member(
     level: usize,
     old: Option<&str>,
@@ -123,6 +125,7 @@ fn with_member(
         let message = format!("path element at position {level} is out of range: {key}");
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     }
+    // A subscript beyond the end of an array fills the elements before it with nulls.
     let gap = key
         .parse::<i32>()
         .ok()

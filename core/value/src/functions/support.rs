@@ -166,6 +166,7 @@ functions!(
 
     #[sql(2806 float8_regr_accum(FLOAT8_ARRAY, FLOAT8, FLOAT8) -> FLOAT8_ARRAY, Immutable)]
     fn add_pair(state: &Array, y: f64, x: f64) -> Outcome {
+        // The pair is merged as a state with the count 1. Its deviations are 0, or NaN for a number that is not finite.
         let [of_x, of_y] = [x, y].map(|number| if number.is_finite() { 0.0 } else { f64::NAN });
         merged(floats(state)?, [1.0, x, of_x, y, of_y, of_x + of_y])
     }
@@ -197,6 +198,7 @@ fn merged<const N: usize>(one: [f64; N], other: [f64; N]) -> Outcome {
     let mut all = Vec::from_iter(one.iter().zip(&other).map(|(a, b)| a + b));
     if one[0] != 0.0 && other[0] != 0.0 {
         let distance = |at: usize| one[at] / one[0] - other[at] / other[0];
+        // Each triple has the position of a sum of squares or products, and the positions of the sums of its two variables.
         for (at, x, y) in
             [(2, 1, 1), (4, 3, 3), (5, 1, 3)].into_iter().filter(|positions| positions.0 < N)
         {

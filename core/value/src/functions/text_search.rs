@@ -47,6 +47,7 @@ functions!(
     #[sql(5001 phraseto_tsquery(TEXT) -> TSQUERY, Stable)]
     #[sql(5006 phraseto_tsquery(REGCONFIG, TEXT) -> TSQUERY, Immutable)]
     fn phraseto_tsquery(configuration: TextConfiguration, text: &str) -> Outcome {
+        // The whole text is one quoted operand, whose words become a phrase. The blank keeps that operand from being empty.
         tsquery::parse(&tsquery::operand(&format!("{text} ")), Some(&configuration))
             .map(tsquery::datum)
     }
@@ -54,6 +55,7 @@ functions!(
     #[sql(5007 websearch_to_tsquery(REGCONFIG, TEXT) -> TSQUERY, Immutable)]
     #[sql(5009 websearch_to_tsquery(TEXT) -> TSQUERY, Stable)]
     fn websearch_to_tsquery(configuration: TextConfiguration, text: &str) -> Outcome {
+        // Translate the text to the syntax of `to_tsquery`: `"a b" or c -d` becomes `'a b '|'c '&!'d '`.
         check_length(text.len())?;
         let is_ignored = |c: char| is_space(c) || "!&|()<".contains(c);
         let mut query = String::new();
@@ -174,6 +176,7 @@ functions!(
     #[sql(3689 ts_stat(TEXT) -> RECORD {word: TEXT, ndoc: INT4, nentry: INT4}, Volatile, bind(BindHook::QueryRows))]
     #[sql(3690 ts_stat(TEXT, TEXT) -> RECORD {word: TEXT, ndoc: INT4, nentry: INT4}, Volatile, bind(BindHook::QueryRows))]
     fn ts_stat(rows: &Array, labels: Option<&str>) -> SetOutcome {
+        // The binder replaces the text of the query by its `rows`. `counts` has the numbers of documents and occurrences of each word.
         let weights =
             BTreeSet::from_iter(labels.unwrap_or("").chars().filter_map(tsvector::weight));
         let mut counts = BTreeMap::<&str, [usize; 2]>::new();
@@ -215,6 +218,7 @@ functions!(
     #[sql(3625 tsvector_concat(TSVECTOR, TSVECTOR) -> TSVECTOR as "||", Immutable)]
     fn tsvector_concat(left: &Compound, right: &Compound) -> Outcome {
         let mut all = lexemes(left)?;
+        // The positions of `right` continue after the last one of `left`. The bits outside `POSITION` are the weight, which stays.
         let last = all.values().flatten().map(|position| position & POSITION).max().unwrap_or(0);
         let moved =
             |position: u16| position & !POSITION | ((position & POSITION) + last).min(POSITION);
@@ -319,6 +323,7 @@ fn after_or(text: &str) -> Option<&str> {
     (word.eq_ignore_ascii_case("or") && !operand.chars().all(is_space)).then_some(after)
 }
 
+/// Returns 3 for the label A, down to 0 for D. A position in a `tsvector` stores this number above its 14 bits.
 fn weight(label: &str) -> Result<u16, SqlError> {
     label
         .chars()
@@ -358,6 +363,7 @@ fn json_kinds(flags: &str) -> Result<BTreeSet<&'static str>, SqlError> {
     }
 }
 
+/// Returns the tree of a `tsquery`, or `None` if the query is empty.
 pub(super) fn parsed(query: &Compound) -> Result<Option<TextQuery>, SqlError> {
     tsquery::parse(query.text(), None)
 }

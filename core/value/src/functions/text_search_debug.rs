@@ -88,6 +88,7 @@ functions!(
     }
 );
 
+/// Returns the array of the lexemes for a word. It is empty for a stop word. Returns `None` if the dictionary does not recognize the word.
 fn lexemes(dictionary: &TextDictionary, word: &str) -> Option<Datum> {
     let lexeme = match dictionary.lexize(word) {
         Lexized::Unknown => return None,

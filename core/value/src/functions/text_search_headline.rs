@@ -232,6 +232,7 @@ impl Request {
     }
 }
 
+/// Whether the parser also returns the parts of such a token, as for `foo-bar`. A headline shows only the parts.
 fn has_parts(class: TokenClass) -> bool {
     matches!(class, Url | NumberHyphenated | AsciiHyphenated | Hyphenated)
 }
@@ -341,6 +342,7 @@ impl<'a> Document<'a> {
         })
     }
 
+    /// Returns the cover that begins at each word of the query, as a range of tokens. A cover of more than `longest` tokens is left out.
     fn covers(&self) -> Result<Vec<Range<usize>>, SqlError> {
         let Request { query: Some(query), budget, words_max, fragments_max, .. } = self.request
         else {
@@ -353,6 +355,7 @@ impl<'a> Document<'a> {
         for &first in &named {
             let near = within(&named, first..longest.saturating_add(first));
             for (count, last) in near.iter().enumerate() {
+                // Returns the positions of an operand among the tokens from `first` to `last`.
                 let lookup = |node: &TextQuery| {
                     budget.spend(1 + count as u64 / 16)?;
                     let part = near[..=count].iter().map(|at| &self.tokens[*at]);
@@ -378,6 +381,7 @@ impl<'a> Document<'a> {
         let Request { words_min, words_max, .. } = *self.request;
         let shortest = self.end_after(cover.start, words_min);
         let longest = self.end_after(cover.start, words_max);
+        // Cut a long cover after its last edge within the limits. An edge is a token at which a headline may begin or end.
         if words_max <= self.words(cover) {
             let last = longest.min(cover.end - 1);
             let least = self.start_before(last + 1, words_max - words_min);
@@ -386,12 +390,14 @@ impl<'a> Document<'a> {
                     .last()
                     .map_or(least, |at| longest.min(at + 1));
         }
+        // Extend a short cover to the first edge that gives it enough words.
         let end = within(&self.edges, shortest.max(cover.end) - 1..longest)
             .first()
             .map_or(longest, |at| at + 1);
         if words_min <= self.words(&(cover.start..end)) {
             return cover.start..end;
         }
+        // The document ends too early, so extend the start, too.
         let first = self.start_before(end, words_max);
         within(&self.edges, first..self.start_before(end, words_min) + 1)
             .last()
@@ -434,6 +440,7 @@ impl<'a> Document<'a> {
                 continue;
             }
             self.request.budget.spend(chosen.len() as u64 / 64)?;
+            // At most half of the missing words go before the piece, and the rest after it. `free` is the gap between its neighbors.
             let spare = self.request.words_max.saturating_sub(words);
             let first = self.start_before(piece.start, spare / 2).max(free.start);
             let start =

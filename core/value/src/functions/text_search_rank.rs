@@ -38,6 +38,7 @@ functions!(
                 found.entry(word).or_insert(node.occurrences(vector, &budget)?);
             }
         }
+        // The two highest bits of a position are its label, from 0 for D to 3 for A.
         let weight = |position: u16| weights[usize::from(position >> 14)];
         let rank = if matches!(query, TextQuery::And(_) | TextQuery::Phrase(..)) && 1 < found.len()
         {
@@ -47,6 +48,7 @@ functions!(
                 (f64::from(sum) + frequency(positions, &weight)) as f32
             }) / found.len() as f32
         };
+        // The bits of `flags` select normalizations. The spread 1.0 disables bit 4, which applies only to `ts_rank_cd`.
         let flags = flags.unwrap_or(0);
         let rank = divisors(vector, flags, f64::log2, 1.0)
             .fold(rank, |rank, by| (f64::from(rank) / by) as f32);
@@ -143,10 +145,13 @@ fn frequency(positions: &[u16], weight: &dyn Fn(u16) -> f32) -> f64 {
             heaviest = (weight(*position), term);
         }
     }
+    // The divisor is π² / 6, the sum of all 1 / n².
     f64::from(heaviest.0 + sum - heaviest.1) / 1.644_934_066_85
 }
 
 /// Ranks by the distances between the occurrences of different words. Of an earlier prefix, only the last lexeme counts.
+/// `words` has, for each operand of the query, the positions of each lexeme that it matches.
+/// The ranks of the pairs combine like independent probabilities. A lexeme without positions counts as at the greatest position.
 fn proximity(
     words: &[Vec<Vec<u16>>],
     weight: &dyn Fn(u16) -> f32,

@@ -82,6 +82,7 @@ fn joined(like: &TextQuery, left: TextQuery, right: TextQuery) -> TextQuery {
     }
 }
 
+/// Returns the part of a query that an index can search for: `a & !b` gives `a`. Returns `None` if there is none, as for `a | !b`.
 fn without_negations(query: &TextQuery) -> Option<TextQuery> {
     match query {
         TextQuery::Word(..) => Some(query.clone()),
@@ -108,6 +109,7 @@ struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
+    /// Converts a query, and merges nested ANDs and nested ORs. With `is_substitute`, the nodes are neither merged nor rewritten later.
     fn of(source: &'a TextQuery, is_substitute: bool) -> Self {
         let (operator, parts, number): (u8, &[TextQuery], i32) = match source {
             TextQuery::Word(word, ..) => (0, &[], word_checksum(word).cast_signed()),
@@ -160,6 +162,7 @@ impl<'a> Node<'a> {
         } else if self.is_substitute || self.operands.is_empty() {
             return Ok(Some(self));
         } else if self.commutes() && self.operator == target.operator {
+            // The target can be a subset of the operands, as `a & c` is in `a & b & c`. Both lists are sorted, so one pass finds it.
             let mut wanted = target.operands.iter().peekable();
             let kept =
                 Vec::from_iter(self.operands.iter().filter(|operand| {
@@ -177,6 +180,7 @@ impl<'a> Node<'a> {
         Ok(if self.operands.len() < needed { self.operands.pop() } else { Some(self) })
     }
 
+    /// Converts the node back to a query whose operators have at most two operands.
     fn query(&self) -> TextQuery {
         match &self.operands[..] {
             [] => self.source.clone(),

@@ -43,6 +43,7 @@ functions!(
             Datum::Compound(xid) => position::of(xid),
             other => other.get::<i64>()?.cast_unsigned(),
         };
+        // The numbers are `xmin`, `xmax`, and then the running transactions.
         let mut all = snapshot::numbers(value).map(i64::cast_unsigned);
         Ok(Datum::Bool(
             Some(number) < all.nth(1) && all.all(|running_number| running_number != number),

@@ -61,6 +61,7 @@ functions!(
 
     #[sql(14403 show_trgm(TEXT) -> TEXT_ARRAY, Immutable)]
     fn show_trgm(string: &str) -> Outcome {
+        // A trigram that is not ASCII is shown as three bytes of its checksum. The result is sorted by signed bytes.
         let code = |chars: &[char; 3]| {
             let [a, b, c, _] = word_checksum(&String::from_iter(chars)).to_le_bytes();
             if chars.iter().all(char::is_ascii) {
@@ -180,6 +181,7 @@ fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, Sq
         if let Some(earlier) = places.insert(trigram, end) {
             is_repeated[earlier] = true;
         }
+        // A part ends with a wanted trigram, or in a strict function with the last trigram of a word, which ends with a blank.
         if is_strict && trigram[2] != ' ' || !is_strict && !is_wanted[end] {
             continue;
         }
@@ -187,6 +189,7 @@ fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, Sq
         let mut common = 0;
         let mut union = wanted.len();
         let mut most = (0.0, start);
+        // Try each start. A trigram counts only at its last occurrence. The first trigram of a word has a blank in the middle.
         for first in (start..=end).rev() {
             common += usize::from(!is_repeated[first] && is_wanted[first]);
             union += usize::from(!is_repeated[first] && !is_wanted[first]);

@@ -88,6 +88,7 @@ functions!(
             ty,
             oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::INTERVAL
         );
+        // The low 16 bits are the precision. Without one they are all set, which gives the default of 6.
         limit(if ty == oid::DATE {
             Some(0)
         } else {

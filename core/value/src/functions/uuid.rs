@@ -40,6 +40,7 @@ functions!(
     #[sql(15106 uuid_generate_v1mc() -> UUID, Volatile)]
     fn uuid_v1(context: &EvalContext<'_>) -> Outcome {
         const MICROS_FROM_1582: i128 = 13_165_977_600_000_000;
+        // A tick is 100 nanoseconds. The UUID has the low 32 bits of the count first, then the middle 16, then the rest.
         let ticks = ((i128::from(context.clock_time) + MICROS_FROM_1582) * 10) as u64;
         let time = ticks << 32 | ticks >> 16 & 0xffff_0000 | ticks >> 48;
         Ok(with_version(u128::from(time) << 64 | u128::from(context.random_bits()?) | 3 << 40, 1))

@@ -100,6 +100,7 @@ functions!(
 
     #[sql(9675 xmlpi(TEXT, TEXT) -> XML, Immutable, lax, internal)]
     fn instruction(name: &str, content: &[Datum]) -> Outcome {
+        // `content` is empty for `XMLPI(NAME a)`. A null content gives null, but only after the name is checked.
         let name = escaped_name(name, false);
         check_size(name.len())?;
         let (state, reason) = match content.first().map(Datum::as_str) {
@@ -245,6 +246,7 @@ fn escaped(content: &str) -> String {
 }
 
 /// Returns the text of an SQL value in XML.
+/// With `escapes`, signs such as `<` become entities, unless the value has the type `xml`.
 fn mapped(value: &Datum, escapes: bool, context: &EvalContext<'_>) -> Result<String, SqlError> {
     Ok(match value {
         Datum::Array(array) => {

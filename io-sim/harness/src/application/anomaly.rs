@@ -111,6 +111,7 @@ impl Pass {
             }
             let ends = |next: &&Exchange| !next.in_block || next.begins_with(&["commit", "end"]);
             let commit = self.exchanges[at..].iter().find(ends)?;
+            // If a statement outside of a block comes first, the block of the write has ended without a commit.
             let is_own = !write.in_block || commit.in_block;
             (is_own && commit.fate() != TxnOutcome::Failed).then_some((write, commit))
         })
@@ -128,6 +129,7 @@ impl Pass {
 /// A likely cause with its remedy.
 type Cause = (String, &'static str);
 
+/// Finds rows that `one` has read and later updated, while `other` has changed them in between. `check` is the failed check.
 /// Ignores rows that the check excludes. With `is_strict` it returns only the clearest case: both clients have read the same
 /// value, in rows that the check names.
 fn lost_update(one: &Pass, other: &Pass, check: &Exchange, is_strict: bool) -> Option<Cause> {
@@ -163,6 +165,7 @@ fn lost_update(one: &Pass, other: &Pass, check: &Exchange, is_strict: bool) -> O
     Some((cause, remedy))
 }
 
+/// Finds a query that had the same result in both runs, where each run has sent it before the other one committed a write.
 fn write_skew(one: &Pass, other: &Pass) -> Option<Cause> {
     let (read, ..) = one.reads_with_later_writes().find(|(read, _, commit)| {
         other.reads_with_later_writes().any(|(same, _, later)| {
@@ -181,6 +184,7 @@ fn write_skew(one: &Pass, other: &Pass) -> Option<Cause> {
     Some((cause, remedy))
 }
 
+/// Returns a cause if a run has committed a write, and its last statement has then failed or has an unknown outcome.
 fn interruption(pass: &Pass) -> Option<Cause> {
     let last = pass.exchanges.last().filter(|last| !last.is_check && last.answer.is_some())?;
     let is_before =

@@ -77,6 +77,7 @@ impl User {
         }
     }
 
+    /// Replaces each `:name` by the value of its variable. Casts such as `::int` and unknown names stay.
     fn substituted(&self, sql: &str) -> String {
         let mut parts = sql.split(':');
         let mut out = parts.next().unwrap_or_default().to_owned();
@@ -91,6 +92,7 @@ impl User {
     }
 
     /// Ends the simulation with a message about the present step.
+    /// `lines_below` is the distance of the reported line from the first line of the step.
     fn abort(&self, checker: Checker, lines_below: usize, message: &str) -> Next {
         let script = &self.scripts[self.script];
         let line = script.steps[self.next - 1].0 + lines_below;
@@ -143,6 +145,8 @@ impl User {
         })
     }
 
+    /// Records an error with the SQLSTATE `state`, and abandons the run of the script with ROLLBACK.
+    /// After 40003 (completion unknown) or 08006 (connection lost), the statement may have committed.
     fn failed(&mut self, now: Mono, state: &str, message: &str) -> Next {
         let is_unknown = state == "40003" || state == "08006";
         let fate = if is_unknown { TxnOutcome::Unknown } else { TxnOutcome::Failed };
@@ -164,6 +168,7 @@ impl User {
         Next::Query("ROLLBACK".to_owned())
     }
 
+    /// Handles an error of the server. A mistake in the script ends the simulation, and any other error only this run.
     fn refused(&mut self, now: Mono, error: &SqlError) -> Next {
         if !MISTAKES.contains(&error.state.as_str()) || error.is_raised {
             return self.failed(now, error.state.as_str(), &error.message);
@@ -173,6 +178,7 @@ impl User {
         self.abort(Checker::AllowedErrors, below, &rehearsal::advice(&sql, error))
     }
 
+    /// Runs steps until one sends a statement or sleeps, or the script ends. `next` is 0 before a new run.
     fn proceed(&mut self, now: Mono) -> Next {
         if self.next == 0 {
             self.begin_run();
@@ -196,6 +202,7 @@ impl User {
         self.end_run()
     }
 
+    /// Runs one step. Returns `None` if the next step can follow at once. An error describes a mistake in the script.
     fn perform(&mut self, line: usize, step: &Step) -> Result<Option<Next>, String> {
         match step {
             Step::Set(name, value) => {
@@ -278,6 +285,7 @@ impl ClientScript for User {
     fn next(&mut self, now: Mono, outcome: Outcome) -> Next {
         match outcome {
             Outcome::Awake => self.proceed(now),
+            // No run is in progress: the client has just connected, or has sent the ROLLBACK after an error.
             _ if self.next == 0 => self.end_run(),
             Outcome::Connected | Outcome::Lost => {
                 self.failed(now, "08006", "the connection was lost")

@@ -133,6 +133,7 @@ impl Parser {
         }
     }
 
+    /// Parses an expression whose operators have at least the precedence `level`, a position in `LEVELS`.
     fn infix(&mut self, level: usize) -> Result<Expression, String> {
         let Some(operators) = LEVELS.get(level) else { return self.operand() };
         let mut left = self.infix(level + 1)?;
@@ -150,6 +151,7 @@ impl Parser {
         Ok(left)
     }
 
+    /// Parses a value with its prefix operators. `~x` becomes `-1 # x` (XOR), and `-x` becomes `0 - x`.
     fn operand(&mut self) -> Result<Expression, String> {
         let token = self.0.pop().ok_or_else(|| self.unexpected("a value"))?;
         let number = |value| Expression::Constant(Value::Int(value));
@@ -170,6 +172,7 @@ impl Parser {
         }
     }
 
+    /// Parses the rest of a CASE after WHEN. Each further WHEN becomes a nested `case` in the place of ELSE.
     fn case(&mut self) -> Result<Expression, String> {
         let condition = self.infix(0)?;
         self.expect("then")?;
@@ -183,6 +186,7 @@ impl Parser {
         Ok(call("case", [condition, result, other]))
     }
 
+    /// Parses the arguments after the opening parenthesis. A missing seed of a hash or of `permute` becomes `:default_seed`.
     fn function(&mut self, name: &str) -> Result<Expression, String> {
         let mut arguments = Vec::new();
         if !self.take(")") {

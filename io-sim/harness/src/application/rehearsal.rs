@@ -48,6 +48,7 @@ impl Application {
         })
     }
 
+    /// Sends the schema as one query. An error names the line of the statement at which it has stopped.
     fn load(&self, world: &mut World) -> Result<(), String> {
         let progress = Rc::<RefCell<Progress>>::default();
         world.add_client(Box::new(Loader(Some(self.sql.clone()), Rc::clone(&progress))));
@@ -68,6 +69,7 @@ impl Application {
         })
     }
 
+    /// Lets one client repeat a script for `SCRIPT_TIME`. A mistake or a failed check panics, and `rehearse` catches that.
     fn repeat(&self, world: &mut World, script: &Script, seed: u64) -> Result<(), String> {
         let alone = Self { scripts: vec![script.clone()], ..self.clone() };
         let setting = Setting::new(seed);

@@ -191,6 +191,7 @@ impl Script {
         Ok(script)
     }
 
+    /// Adds the backslash command `name` with the arguments `rest`. An error is a message for the user.
     fn add(&mut self, line: usize, name: &str, rest: &str) -> Result<(), String> {
         let step = match name {
             "check" if !rest.is_empty() => Step::Check(rest.to_owned()),
@@ -236,6 +237,8 @@ impl Script {
         Ok(())
     }
 
+    /// Translates `\if`, `\elif`, `\else` or `\endif` into jumps. `open` has the unfinished `\if` commands, the innermost last.
+    /// A jump is added with the target 0. The command that ends its branch, or its whole `\if`, sets the real target.
     fn branch(
         &mut self,
         open: &mut Vec<Branching>,

@@ -209,6 +209,7 @@ fn shifted(row: Tuple, shift: i32) -> Tuple {
     with(row, K, row[K].map(|key| key + shift))
 }
 
+/// Returns an UPDATE of the drawn table. Each phrase is a text of SQL with the function that evaluates it in the model.
 pub(super) fn update_with(
     draw: &mut Drawing<'_>,
     assignments: Phrase<Tuple>,

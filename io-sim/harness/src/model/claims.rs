@@ -45,6 +45,7 @@ fn brief(value: impl fmt::Debug) -> String {
     format!("{value:?}").replace("Some(", "").replace("Rows(Returned ", "").replace(')', "")
 }
 
+/// Whether a statement may have returned or changed a row. That includes a statement without an answer.
 fn has_rows(received: &Received) -> bool {
     !matches!(received, Received::Refusal(_) | Received::Rows(Returned { count: 0, .. }))
 }
@@ -178,6 +179,7 @@ pub(super) fn claims(history: &[Transcript]) -> Vec<Transcript> {
 }
 
 /// Checks that the rows of an audit satisfy the constraints of `first`, and explain its other queries.
+/// An audit is BEGIN, one query for all rows of each table, and further queries. `first` has the tables as they were created.
 pub(super) fn check_audit(first: &Tables, audit: &Transcript) -> Result<(), String> {
     let mut model = Interpreter::new(first);
     for (table, (_, received)) in audit.steps[1..=first.len()].iter().enumerate() {

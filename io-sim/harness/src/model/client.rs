@@ -95,6 +95,7 @@ impl ModelClient {
         }
     }
 
+    /// Starts the next duty or a drawn transaction. It may instead stop the client, set up a new connection, or wait for its turn.
     fn begin(&mut self, now: Mono) -> Next {
         if self.duties.as_ref().map_or(*self.setting.stop.borrow(), Vec::is_empty) {
             return Next::Done;
@@ -125,6 +126,7 @@ impl ModelClient {
         self.send(now, Running { agenda, position: 0, sent: now, transcript, snapshot })
     }
 
+    /// Sends the current statement, or first takes the pause before it. A client without duties may disconnect or cancel at random.
     fn send(&mut self, now: Mono, mut running: Running) -> Next {
         if self.duties.is_none() && self.rng.chance(VANISH) {
             self.end(now, running, TxnOutcome::Aborted);
@@ -145,6 +147,8 @@ impl ModelClient {
         Next::Sleep(Duration::from_micros(self.rng.between(100, self.pause_us)))
     }
 
+    /// Adds a transaction to the history, and returns a pause. `ended` is `Mono::MAX` if it may commit at any later time.
+    /// A transaction with an imported snapshot is recorded at the time of the export.
     fn end(&mut self, ended: Mono, mut running: Running, outcome: TxnOutcome) -> Next {
         if outcome == TxnOutcome::Unknown {
             running.record(Received::Nothing);
@@ -160,6 +164,7 @@ impl ModelClient {
         self.pause()
     }
 
+    /// Records the result of a statement, and sends the next one or ends the transaction. `tag` is a command tag such as `UPDATE 3`.
     fn done(&mut self, now: Mono, mut running: Running, rows: &Rows, tag: &str) -> Next {
         if running.current().sql == EXPORT {
             let span = Span { ended: now, ..running.transcript.span };
@@ -186,6 +191,8 @@ impl ModelClient {
         self.send(now, running)
     }
 
+    /// Records an error. The transaction continues with ROLLBACK TO if it has a savepoint, and ends otherwise.
+    /// `in_block` means that a transaction block is still open. After 40003 at the commit, the outcome is unknown.
     fn failed(
         &mut self,
         now: Mono,

@@ -92,6 +92,7 @@ fn truncate(draw: &mut Drawing<'_>) -> Sentence {
     if draw.design.is_archive { index(draw) } else { defining(draw, "TRUNCATE $ CASCADE", empty) }
 }
 
+/// Detaches the first partition and attaches it again. Draws an index instead if the table has none or may be referenced.
 fn reattach(draw: &mut Drawing<'_>) -> Sentence {
     match &draw.table_design().partitions {
         Some((_, [bound, _])) if !draw.design.may_be_parent(draw.table) => {
@@ -102,6 +103,7 @@ fn reattach(draw: &mut Drawing<'_>) -> Sentence {
     }
 }
 
+/// Replaces the unique index, which may be partial. In a partitioned table it must contain the partition key `k`.
 fn unique(draw: &mut Drawing<'_>) -> Sentence {
     let mut columns = one_of(draw.rng, &[vec![A], vec![A], vec![B, A]]);
     columns.extend(draw.table_design().partitions.as_ref().map(|_| K));
@@ -136,6 +138,7 @@ fn default(draw: &mut Drawing<'_>) -> Sentence {
     defining(draw, &sql, move |model, table| model.rules(table).default = value)
 }
 
+/// Replaces the foreign key from `r` to an earlier table. Draws an index instead if no table can be referenced.
 fn link(draw: &mut Drawing<'_>) -> Sentence {
     let parents = Vec::from_iter((0..draw.table).filter(|table| draw.design.may_be_parent(*table)));
     let Some(parent) = draw.rng.pick(&parents).copied() else { return index(draw) };
@@ -153,6 +156,7 @@ fn link(draw: &mut Drawing<'_>) -> Sentence {
     })
 }
 
+/// Drops the unique index (`u`), the CHECK (`c`) or the foreign key (`f`). The statement must fail if that does not exist.
 fn drop_rule(draw: &mut Drawing<'_>) -> Sentence {
     let suffix = one_of(draw.rng, &['u', 'c', 'f']);
     let verb = if suffix == 'u' { "DROP INDEX" } else { "ALTER TABLE $ DROP CONSTRAINT" };

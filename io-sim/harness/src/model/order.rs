@@ -62,6 +62,7 @@ impl Prefix {
         first.copied().map(Choice::Omit).into_iter().chain(writers.map(Choice::Commit)).collect()
     }
 
+    /// Returns the state after a choice. Returns `None` if the claim has other results here, or if the choice is needless.
     fn after(&self, choice: Choice, claims: &[Transcript]) -> Option<Self> {
         let (placed, tables) = match choice {
             Choice::Commit(at) => (at, claims[at].replay(&self.tables).ok()?),

@@ -75,6 +75,7 @@ impl Realm {
     }
 
     /// Draws the next transaction of a client.
+    /// `is_healed` means that the faults have ended. An audit reads all tables, which settles the unknown outcomes.
     pub(super) fn draw(&mut self, is_healed: bool) -> Agenda {
         if DOUBTS_MAX <= self.doubts || self.design.is_weak && self.rng.chance(0.08) {
             audit(&mut self.drawing())
@@ -95,6 +96,7 @@ impl Realm {
         self.history.push(transcript);
     }
 
+    /// Searches for a serial order of the history. A weak realm writes below SERIALIZABLE, so only its audits are checked.
     fn check_history(&mut self) -> Result<(), String> {
         if !self.design.is_weak {
             self.is_undecided = !search(&self.first, &claims(&self.history))?;

@@ -235,6 +235,7 @@ impl Interpreter {
             let is_new = |key: &&Uniqueness| old.is_none_or(|old| !key.conflicts(&old, new));
             for key in before.rules.keys().filter(is_new) {
                 self.check_key(table, key, new);
+                // The server may write this row before the statement has moved the row that had the key.
                 if before.rows.iter().any(|row| key.conflicts(row, new)) {
                     self.risks.push(DUPLICATE);
                 }
@@ -251,6 +252,7 @@ impl Interpreter {
         links.filter(|(_, link)| link.parent == table).collect()
     }
 
+    /// Applies ON UPDATE and ON DELETE of `link` to the table `child`, for the edits of its parent. `check_links` checks NO ACTION.
     fn follow(&mut self, child: usize, link: ParentLink, of_parent: &[Edit]) {
         let mut edits = Vec::new();
         let mut is_restricted = false;
@@ -304,6 +306,7 @@ impl Interpreter {
         })
     }
 
+    /// Records an error if a foreign key refers to a missing row. Deferred foreign keys are checked only with `is_commit`.
     pub(super) fn check_links(&mut self, is_commit: bool) {
         for table in 0..self.tables.len() {
             let is_deferred = self.tables[table].rules.link.is_some_and(|link| link.is_deferred);

@@ -96,6 +96,7 @@ impl<'a> Drawing<'a> {
         self.rng.below(bound as u64) as i32
     }
 
+    /// Draws a value for a column. A body whose number is a multiple of 4 is short (`repetitions`).
     pub(super) fn number(&mut self, column: usize) -> i32 {
         match column {
             K | R => self.low + self.below(self.design.width),

@@ -197,6 +197,7 @@ fn schema_change(draw: &mut Drawing<'_>) -> Agenda {
     writing(draw, body, 0.2)
 }
 
+/// Inserts many rows and undoes that, with ROLLBACK or with ROLLBACK TO.
 fn large_rollback(draw: &mut Drawing<'_>) -> Agenda {
     let mut body = vec![draw.sentence(&[changes::flood], true)];
     body.extend(statements(draw, 0, 2));

@@ -97,6 +97,7 @@ impl Header {
     }
 
     /// Reads the fields without checking them.
+    /// Returns the magic bytes, the format version and the header.
     fn fields(bytes: &[u8]) -> Result<([u8; 4], u16, Self), CodecError> {
         let mut r = Reader::new(bytes);
         let mut magic = [0; 4];
@@ -264,6 +265,8 @@ pub(super) fn decode(header: &Header, bytes: &[u8]) -> Body {
     Body { records, whole }
 }
 
+/// Decodes one entry of the directory and its payload. `claimed` is the end of the previous payload in `payloads`.
+/// A payload that begins before it counts as damaged.
 fn decode_entry(entry: &[u8], payloads: &[u8], claimed: &mut usize) -> FoundRecord {
     let read = || -> Result<(ShardId, RecordFields, usize, usize, u32, u32), CodecError> {
         let mut r = Reader::new(entry);

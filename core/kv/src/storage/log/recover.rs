@@ -140,6 +140,7 @@ impl RecoveredGroup {
     }
 }
 
+/// Returns the newest valid copy of the vote file and the number of broken ones. An empty file counts as neither.
 fn read_copies(vote_files: &[Bytes]) -> Copies {
     let mut copies = Copies { best: None, broken: 0 };
     for bytes in vote_files.iter().filter(|b| !b.is_empty()) {
@@ -157,17 +158,20 @@ fn read_copies(vote_files: &[Bytes]) -> Copies {
 }
 
 impl Copies {
+    /// Returns a generation for the writer that is above those of the existing copies.
     fn generation(&self) -> u64 {
         // A broken copy may have had the next generation.
         self.best.as_ref().map_or(0, |c| c.generation) + 1 + self.broken as u64
     }
 
+    /// Returns the file of the best copy, or 1 if there is none. The writer overwrites the other file first.
     fn durable_slot(&self) -> u8 {
         self.best.as_ref().map_or(1, |c| c.slot)
     }
 }
 
 /// Recovers a log without readable headers: it is new, its first write was torn, or its segments are lost.
+/// `fresh` becomes the id of the log if no copy of the vote file is readable.
 fn recover_without_headers(
     segments: &BTreeMap<u64, Bytes>,
     copies: &Copies,
@@ -177,6 +181,7 @@ fn recover_without_headers(
     let written = segments.values().any(|b| b.first_chunk::<4>().is_some_and(|m| m == b"SFLB"));
     if let Some(copy) = &copies.best {
         replay.meet(copy);
+        // The mark shows that batches were durable. They are lost, and may have contained votes (`true`).
         if 0 < copy.mark {
             replay.blind_damage(0, true);
         } else {
@@ -224,6 +229,8 @@ struct Survey {
 }
 
 impl Survey {
+    /// Collects the headers at all block boundaries. Returns `None` if this log has no readable one.
+    /// `copy` is the best copy of the vote file. It determines the id of the log. Without it, the newest header does.
     fn of(segments: &BTreeMap<u64, Bytes>, copy: Option<&VoteCopy>) -> Option<Self> {
         let mut all = BTreeMap::new();
         for (id, image) in segments.range(..NUMBER_MAX) {
@@ -252,6 +259,7 @@ impl Survey {
 
     /// Whether the batches from number `first` to `last` may contain a vote that the vote file lacks.
     fn may_hide_vote(&self, first: u64, last: &Header) -> bool {
+        // The flag covers only its own batch and the one before it.
         let has_none = last.flags & FLAG_NO_VOTES != 0 && last.sequence <= first + 1;
         self.copied < last.sequence && !has_none
     }
@@ -308,6 +316,7 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
+    /// Starts at the oldest needed segment, and determines which batch is expected there. Segment 1 begins with batch 1.
     fn begin(segments: &'a BTreeMap<u64, Bytes>, survey: &'a Survey) -> Self {
         let at = (survey.start, 0);
         let log_id = survey.log_id;
@@ -331,6 +340,7 @@ impl<'a> Walk<'a> {
         Self { segments, survey, replay, at, expected, sealed: false }
     }
 
+    /// Passes the batches to the replay in order, and returns where the log ends. It skips damage and stops at a torn write.
     fn run(&mut self) -> End {
         loop {
             match self.probe() {
@@ -390,6 +400,7 @@ impl<'a> Walk<'a> {
         if places.iter().any(left) { Probe::Broken } else { Probe::Absent }
     }
 
+    /// Whether the log can end here: the expected batch is above the durable mark, and no header of it or of a later one follows.
     fn tail_is_empty(&self) -> bool {
         self.survey.mark < self.expected.sequence
             && self.survey.next_after(self.at, &self.expected).is_none()
@@ -404,6 +415,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Ends the log before the expected batch, which is broken and above the mark.
+    /// `at` is its segment and offset. `body` is `None` if its header is not readable.
     fn torn(&mut self, at: (u64, usize), body: Option<&Body>) -> End {
         // Collect the groups that lose records in this batch and in all later ones. `None` means any group.
         let mut groups = body.and_then(legible_groups);

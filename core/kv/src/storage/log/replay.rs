@@ -106,6 +106,7 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Applies the records of a batch, which may be broken.
+    /// `life` is the incarnation of the log that has written it. `has_votes` is as in `blind_damage`.
     pub(super) fn apply(&mut self, segment: u64, life: u64, body: Body, has_votes: bool) {
         self.life = life;
         for found in body.records {
@@ -162,6 +163,8 @@ impl Replay {
         }
     }
 
+    /// Returns the state of a group, which is created if necessary.
+    /// A new group counts as damaged if this incarnation has unreadable records, because they may have been its first ones.
     fn group(&mut self, id: ShardId) -> &mut Group {
         let blind = self.blind_in == Some(self.life);
         self.groups.entry(id).or_insert_with(|| {
@@ -179,6 +182,8 @@ impl Replay {
         self.removed.values().copied().max().unwrap_or(0)
     }
 
+    /// Applies one undamaged record from `segment` to the group `id`.
+    /// `number` orders votes, node records and removals against the vote file: the higher one is newer. It is 0 for other records.
     fn record(&mut self, segment: u64, id: ShardId, record: LogRecord, number: u64) {
         self.usage.note(segment, id, &record);
         if let LogRecord::NodeMeta { key, bytes } = record {
@@ -191,6 +196,7 @@ impl Replay {
             self.states.remove(id, number);
             return;
         }
+        // Whether a `Trusted` record is valid only if the replayed entries end at its position.
         // Without unreadable records, entries are missing only if their segment was deleted after a later purge.
         let checks_end = self.blind_in.is_some();
         let group = self.group(id);
@@ -201,12 +207,15 @@ impl Replay {
                 let index = entry.position.index;
                 group.remove_replaced(entry.position);
                 group.lost.remove(&index);
+                // A hole is a place in the log with unreadable records. `contiguous` compares the counts to find one between entries.
+                // An entry that is written again keeps its count, because a mere copy does not show that it is still valid.
                 let holes = group.entries.get(&index).map_or(group.holes, |(_, holes)| *holes);
                 group.entries.insert(index, (entry, holes));
             }
             LogRecord::Truncate { from } => {
                 group.entries.split_off(&from);
                 group.lost.split_off(&from);
+                // After a recovery from damage, Raft continues the log at `from`. `contiguous` must accept a new term there.
                 group.matched.extend(group.is_recovered.then_some((from, group.holes)));
             }
             LogRecord::Purge { up_to } => group.purge(up_to),
@@ -234,6 +243,7 @@ impl Replay {
         }
     }
 
+    /// Handles a durable record whose payload is damaged, but whose group and kind are readable. `has_votes` is as in `blind_damage`.
     fn spoiled(&mut self, id: ShardId, fields: RecordFields, has_votes: bool) {
         self.damage_found = true;
         match fields.kind {
@@ -305,6 +315,8 @@ impl Replay {
 }
 
 impl Group {
+    /// Records that the group may lack data. `damaged` is `true` for a loss of durable records, and `false` for a torn tail.
+    /// `lost_to` is the highest lost index, if it is known.
     fn suspect(&mut self, damaged: bool, lost_to: Option<u64>) {
         let s = self.suspicion.get_or_insert_default();
         s.damaged |= damaged;
@@ -344,6 +356,7 @@ impl Group {
         let mut previous = None;
         for (index, (entry, holes)) in std::mem::take(&mut self.entries) {
             let term = entry.position.term;
+            // A new term across a hole counts as a gap, because the unreadable records may have replaced the previous entry.
             let is_doubtful = previous.replace((term, holes)).is_some_and(|before| {
                 before.0 != term && before.1 < holes && !self.matched.contains(&(index, holes))
             });

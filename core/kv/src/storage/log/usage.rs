@@ -57,6 +57,7 @@ impl Usage {
                 }
                 group.cut(|r| r.first = r.first.max(up_to.index.saturating_add(1)));
             }
+            // This only creates the state of the group. A vote keeps no segment, because each checkpoint repeats it.
             LogRecord::Vote(_) => {
                 self.group(group);
             }

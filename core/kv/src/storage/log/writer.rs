@@ -225,6 +225,7 @@ impl LogWriter {
                 self.announced.push_back((batch.sequence, batch.first_segment));
             }
         }
+        // Recovery takes the first needed segment from headers at or below the durable mark. So only those can free segments.
         let confirmed = self.confirmed;
         while let Some((_, first)) = self.announced.pop_front_if(|(seq, _)| *seq <= confirmed) {
             self.start = first;
@@ -334,6 +335,8 @@ impl LogWriter {
         slot
     }
 
+    /// Plans a checkpoint: it repeats node records, votes, purge points and `Suspect` records, so that these need no older segment.
+    /// The first one after a recovery also truncates each suspect group after its last recovered entry.
     fn write_checkpoint(&mut self, writes: &mut Vec<LogWrite>) {
         let mut records = Vec::new();
         let mut push = |group, record, number| records.push(Outgoing { group, record, number });
@@ -374,6 +377,7 @@ impl LogWriter {
         self.write_batch(batch, flags, writes);
     }
 
+    /// Encodes one batch and adds its write to `writes`. If it does not fit, a new segment with a checkpoint begins first.
     fn write_batch(&mut self, records: Vec<Outgoing>, flags: u16, writes: &mut Vec<LogWrite>) {
         let body: usize = records.iter().map(|r| record_bytes(&r.record)).sum();
         let end = self.offset + padded(HEADER_BYTES + body) as u64;

@@ -16,6 +16,7 @@ const MERGED_ROWS: f64 = 5e7;
 
 impl JoinPlanner<'_> {
     /// Returns the plan of a tree and its columns. Those that nothing reads any more are NULL.
+    /// The plans of the leaves are moved out of `sides`. Returns `None` if one is missing, or if `build_join` does.
     pub(super) fn build(&mut self, tree: &JoinTree) -> Option<(Side, Vec<usize>)> {
         let at = tree.set.ilog2() as usize;
         let (side, layout) = match &tree.parts {
@@ -41,6 +42,8 @@ impl JoinPlanner<'_> {
         ))
     }
 
+    /// Returns the plan that joins two trees, and the graph's number of each of its columns. The result is no table for look-ups.
+    /// Returns `None` if the range, path or leaf plan that the join needs is missing. The written order is then used.
     fn build_join(
         &mut self,
         left: &JoinTree,
@@ -93,6 +96,8 @@ impl JoinPlanner<'_> {
                 memoizes: false,
             }
         } else {
+            // Without tables, and with `ordered` set, `join` neither swaps the sides nor adds a look-up.
+            // `set_method` then applies the strategy. For a look-up it needs the full scan of the right table.
             let [left, right] =
                 [first.0.plan, second.0.plan].map(|plan| Side { plan, table: None });
             join::join(self.lowering, kind, [left, right], on, lateral, true)

@@ -18,15 +18,13 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::EVERY_ROLE;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::rng::SeededRng;
+use shardforge_kv::txn::advisory::Compartment;
 use shardforge_planner::catalog::authorize::Authority;
 use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
 use shardforge_value::expr::SessionInfo;
 
 /// The parameter with which a client confines all code of its session.
 pub const CONFINE_CODE: &str = "shardforge.confine_code";
-
-/// The role to which code is confined, or `None` for other code. Each compartment has its own cursors and descriptors.
-pub type Compartment = shardforge_kv::txn::advisory::Compartment;
 
 /// The roles of a session.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,6 +54,7 @@ pub struct SecurityContext {
     has_fixed_role: bool,
     /// The role for which it does so, if that role has not called a routine of the owner. It receives the errors.
     pub caller: Option<u32>,
+    /// Each compartment has its own cursors, descriptors and advisory locks.
     pub compartment: Compartment,
     /// Whether the node runs its own statements with the rights of a superuser. They must call no routine.
     pub refuses_routines: bool,

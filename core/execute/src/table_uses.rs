@@ -4,6 +4,7 @@ use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::Statement;
 use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::catalog::descriptor::Generated;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::plan::Access;
 use shardforge_planner::plan::ChangeSource;
@@ -53,9 +54,15 @@ pub(crate) fn add_written(
     let mut visited = BTreeSet::new();
     let mut visited_keys = BTreeSet::new();
     let mut visited_targets = BTreeSet::new();
+    let is_update = assigned.clone().next().is_some();
     let is_assigned = |id: &u16| {
         let columns = assigned.clone().filter_map(|(at, _)| first.columns.get(*at));
-        columns.clone().any(|column| column.id == *id)
+        // An update can change each stored generated column too.
+        let computed = first
+            .columns
+            .iter()
+            .filter(|column| is_update && column.generated == Some(Generated::Stored));
+        columns.chain(computed).any(|column| column.id == *id)
     };
 
     // Follow the written tables transitively. The partitions of a written table are written too.

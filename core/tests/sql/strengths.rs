@@ -204,3 +204,37 @@ fn a_deadlock_names_its_processes() {
     assert!(answer.contains(detail), "{answer}");
     assert_eq!(answer.matches("; blocked by process ").count(), 2, "{answer}");
 }
+
+#[test]
+fn a_weaker_table_lock_does_not_end_a_stronger_one() {
+    for sql in ["lock t; lock t in share mode", "alter table t add c int; create index on t (c)"] {
+        let (mut world, one, two, _) = world();
+        assert!(!world.query(&one, &format!("begin; {sql}")).contains("ERROR"));
+        send_waiting(&mut world, &two, "select count(*) from t");
+        world.query(&one, "commit");
+        assert_eq!(new_replies(&mut world, &two), "2\nSELECT 1\n", "{sql}");
+    }
+}
+
+#[test]
+fn nowait_and_skip_locked_of_a_weaker_clause_apply() {
+    let (mut world, one, two, _) = world();
+    world.query(&one, "begin; select from t where a = 1 for update");
+    assert_eq!(
+        world.query(&two, "select a from t for update for share skip locked"),
+        "2\nSELECT 1\n"
+    );
+    let answer = world.query(&two, "select a from t for update skip locked for share nowait");
+    assert!(answer.starts_with("ERROR 55P03"), "{answer}");
+}
+
+#[test]
+fn a_cascade_from_a_generated_column_waits_for_a_table_lock() {
+    let (mut world, one, two, _) = world();
+    world.query(&one, "create table p (a int, g int generated always as (a + 1) stored unique); insert into p values (1);
+        create table c (g int references p (g) on update cascade); insert into c values (2)");
+    world.query(&one, "begin; lock c in share mode");
+    send_waiting(&mut world, &two, "update p set a = 2");
+    world.query(&one, "commit");
+    assert_eq!(new_replies(&mut world, &two), "UPDATE 1\n");
+}

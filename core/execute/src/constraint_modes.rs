@@ -57,7 +57,7 @@ pub async fn set_constraints(
             is_trigger = true;
         }
         if let Some(key) = foreign_key(&catalog, database, &path, schema, text) {
-            if !key.deferrable {
+            if deferred && !key.deferrable {
                 return Err(not_deferrable(text));
             }
             set_with_copies(key.oid);

@@ -205,7 +205,7 @@ fn bare_name(name: &str) -> ObjectName {
     ObjectName { parts: vec![Name::new(name, true, 0)] }
 }
 
-/// Splits a name at its dots. Parts without quotes are converted to lower case.
+/// Splits a name at its dots. Outside of quotes, ASCII letters get lower case, and blanks around a dot are dropped.
 pub fn split_name(text: &str) -> Vec<String> {
     let mut parts = Vec::new();
     let mut part = String::new();
@@ -218,9 +218,15 @@ pub fn split_name(text: &str) -> Vec<String> {
                 part.push('"');
             }
             '"' => quoted = !quoted,
-            '.' if !quoted => parts.push(std::mem::take(&mut part)),
             c if quoted => part.push(c),
-            c => part.extend(c.to_lowercase()),
+            '.' => parts.push(std::mem::take(&mut part)),
+            c if c.is_ascii_whitespace() => {
+                while chars.next_if(char::is_ascii_whitespace).is_some() {}
+                if !part.is_empty() && chars.peek() != Some(&'.') {
+                    part.push(c);
+                }
+            }
+            c => part.push(c.to_ascii_lowercase()),
         }
     }
     parts.push(part);

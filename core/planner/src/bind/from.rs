@@ -492,7 +492,9 @@ pub(super) fn check_duplicates(
         budget::search(left.columns.len());
         let same = |other: &&ScopeColumn| {
             other.table.as_deref() == Some(table)
-                && (other.schema.is_none() || other.schema == column.schema)
+                && (other.schema.is_none()
+                    || column.schema.is_none()
+                    || other.schema == column.schema)
         };
         left.columns.iter().find(same).map(|_| table.to_owned())
     });

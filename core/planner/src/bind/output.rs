@@ -267,7 +267,10 @@ fn sorted(
     let Some(on) = on else {
         return Ok(if keys.is_empty() { *input } else { LogicalPlan::Sort { input, keys } });
     };
-    if !order.iter().take(on.len()).all(|key| on.contains(&key.expr)) {
+    // ORDER BY can have another key only after all those of DISTINCT ON.
+    let leading = order.iter().take_while(|key| on.contains(&key.expr)).count();
+    let is_leading = |expr: &Expr| order[..leading].iter().any(|key| key.expr == *expr);
+    if leading < order.len() && !on.iter().all(is_leading) {
         let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
         return Err(wrong_order(message, query));
     }

@@ -349,6 +349,7 @@ impl Binder<'_> {
                 }
             },
         };
+        self.check_sortable(&fields[index].ty, "ordering", item.expr.position)?;
         let rule = self.key_rule(&collation, &fields[index].ty, KeyUse::Order)?;
         Ok(sort_key(rule.key(Expr::Column(index)), item))
     }

@@ -269,7 +269,7 @@ impl Binder<'_> {
             (Err(error), ExprKind::Column(names))
                 if error.state == sqlstate::UNDEFINED_COLUMN && names.len() == 1 =>
             {
-                match items.fields.iter().position(|field| field.name == names[0].text) {
+                match named_item(items, &names[0], "GROUP BY")? {
                     Some(at) => Ok(items.values[at].clone()),
                     None => bound,
                 }
@@ -312,20 +312,11 @@ impl Binder<'_> {
         }
         if let ExprKind::Column(names) = &expr.kind
             && let [name] = names.as_slice()
+            && let Some(first) = named_item(items, name, clause)?
         {
-            let mut found =
-                (0..items.fields.len()).filter(|at| items.fields[*at].name == name.text);
-            if let Some(first) = found.next() {
-                let value = |at: usize| super::grouping::undistinguished(&items.values[at].expr);
-                if found.any(|other| value(other) != value(first)) {
-                    let message = format!("{clause} \"{name}\" is ambiguous");
-                    let state = sqlstate::AMBIGUOUS_COLUMN;
-                    return Err(SqlError::new(state, message).at(expr.position));
-                }
-                self.check_sortable(&items.fields[first].ty, "ordering", expr.position)?;
-                rules.push(self.clause_rule(&items.values[first], KeyUse::Order)?);
-                return Ok(items.key_at(first));
-            }
+            self.check_sortable(&items.fields[first].ty, "ordering", expr.position)?;
+            rules.push(self.clause_rule(&items.values[first], KeyUse::Order)?);
+            return Ok(items.key_at(first));
         }
         budget::search(items.values.len());
         let value = self.within(Clause::OrderBy, |binder| binder.value(expr))?;
@@ -390,13 +381,29 @@ pub(super) fn not_lockable(lock: &LockingClause, what: &str) -> SqlError {
     SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
 }
 
+/// Returns the position of the result column with a name. Fails with 42702 if columns with different values have it.
+fn named_item(items: &Items, name: &ast::Name, clause: &str) -> Result<Option<usize>, SqlError> {
+    let mut found = (0..items.fields.len()).filter(|at| items.fields[*at].name == name.text);
+    let Some(first) = found.next() else { return Ok(None) };
+    let value = |at: usize| super::grouping::undistinguished(&items.values[at].expr);
+    if found.any(|other| value(other) != value(first)) {
+        let message = format!("{clause} \"{name}\" is ambiguous");
+        return Err(SqlError::new(sqlstate::AMBIGUOUS_COLUMN, message).at(name.position));
+    }
+    Ok(Some(first))
+}
+
 /// Returns the strongest lock among the clauses such as FOR UPDATE that apply to a table. A clause without OF applies to all.
 fn lock_of(locking: &[LockingClause], table: &str) -> Option<RowLock> {
     let applies = |clause: &&LockingClause| {
         clause.of.is_empty() || clause.of.iter().any(|name| name.text == table)
     };
     let strongest = locking.iter().filter(applies).max_by_key(|clause| clause.strength)?;
-    Some(RowLock { strength: strongest.strength, wait: strongest.wait })
+    // NOWAIT in any clause applies, and otherwise SKIP LOCKED.
+    let is_requested =
+        |wait: &ast::LockWait| locking.iter().filter(applies).any(|clause| clause.wait == *wait);
+    let wait = [ast::LockWait::NoWait, ast::LockWait::SkipLocked].into_iter().find(is_requested);
+    Some(RowLock { strength: strongest.strength, wait: wait.unwrap_or(ast::LockWait::Wait) })
 }
 
 pub(super) fn column_field(column: &ScopeColumn) -> Field {

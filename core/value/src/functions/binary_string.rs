@@ -33,7 +33,12 @@ functions!(
             }
             "base64" => {
                 check_size(bytes.len() / 3 * 4)?;
-                text(base64_lines(bytes, 76))
+                let mut lines = base64_lines(bytes, 76);
+                // PostgreSQL ends each line of 57 bytes, also the last one.
+                if !bytes.is_empty() && bytes.len().is_multiple_of(57) {
+                    lines.push('\n');
+                }
+                text(lines)
             }
             "escape" => {
                 let mut out = String::with_capacity(bytes.len());

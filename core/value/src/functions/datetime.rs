@@ -74,12 +74,10 @@ functions!(
                 let zone = named.as_ref().unwrap_or(context.zone);
                 let local = date_trunc(field, zone.to_local(micros), "timestamp with time zone")?;
                 // Units of an hour and less keep the current time zone offset.
-                let short = date_trunc("hour", local, "")? != local || {
-                    let lower = field.to_ascii_lowercase();
-                    ["hour", "minute", "second", "milli", "micro"]
-                        .iter()
-                        .any(|u| lower.starts_with(u))
-                };
+                let short = matches!(
+                    canonical_unit(field).as_str(),
+                    "hour" | "minute" | "second" | "milliseconds" | "microseconds"
+                );
                 Ok(Datum::Timestamptz(if short {
                     local - i64::from(zone.offset_at(micros)) * 1_000_000
                 } else {
@@ -368,7 +366,7 @@ fn rounded(value: &Datum, precision: TimePrecision) -> Datum {
             time.oid,
             vec![Datum::Int8(round(time.number(0))), time.parts[1].clone()],
         ),
-        Datum::Array(array) => Datum::array(
+        Datum::Array(array) => array.with_items(
             array.element.clone(),
             array.items.iter().map(|item| rounded(item, precision)).collect(),
         ),

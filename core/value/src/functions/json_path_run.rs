@@ -55,7 +55,7 @@ pub(super) struct PathRun<'a> {
 #[derive(Clone, Copy)]
 struct Here<'a> {
     current: &'a str,
-    last: Option<usize>,
+    last: Option<i64>,
     /// Whether a step follows `.**`. One that does not fit its value then finds nothing, also in strict mode.
     is_descendant: bool,
 }
@@ -311,14 +311,14 @@ impl<'a> PathRun<'a> {
             Some(parts) => parts.map(|(_, value)| value).collect(),
             None => vec![item], // a scalar is like an array with one element
         };
-        let inner = Here { last: Some(values.len().saturating_sub(1)), ..here };
+        let len = i64::try_from(values.len()).unwrap_or(i64::MAX);
+        let inner = Here { last: Some(len - 1), ..here };
         for (from, to) in ranges {
             let first = self.index(from, inner)?;
             let last = match to {
                 Some(to) => self.index(to, inner)?,
                 None => first,
             };
-            let len = i64::try_from(values.len()).unwrap_or(i64::MAX);
             if self.path.strict && !here.is_descendant && (first < 0 || last < first || len <= last)
             {
                 return fail(INVALID_SUBSCRIPT, "jsonpath array subscript is out of bounds");

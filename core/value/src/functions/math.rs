@@ -106,12 +106,12 @@ functions!(
 
     #[sql(2462 sinh(FLOAT8) -> FLOAT8, Immutable)]
     fn sinh(x: f64) -> Outcome {
-        float(x.sinh(), x.is_finite())
+        Ok(Datum::Float8(x.sinh()))
     }
 
     #[sql(2463 cosh(FLOAT8) -> FLOAT8, Immutable)]
     fn cosh(x: f64) -> Outcome {
-        float(x.cosh(), x.is_finite())
+        Ok(Datum::Float8(x.cosh()))
     }
 
     #[sql(2464 tanh(FLOAT8) -> FLOAT8, Immutable)]

@@ -93,6 +93,7 @@ functions!(
         let template = template(replacement);
         let with_groups = template.iter().any(|part| matches!(part, Part::Group(1..)));
         flags.search(pattern, |search| {
+            let Some(start) = start else { return Ok(Datum::text(string)) };
             let mut out = String::new();
             let mut end = 0;
             let mut matches = Matches::starting_at(start);
@@ -453,9 +454,10 @@ fn bounded(
         .ok_or_else(|| invalid(&format!("invalid value for parameter \"{name}\": {value}")))
 }
 
-/// Returns the byte position of a character. Characters are numbered from 1.
-fn byte_of(string: &str, character: usize) -> usize {
-    string.char_indices().nth(character - 1).map_or(string.len(), |(at, _)| at)
+/// Returns the byte position of a character. Characters are numbered from 1, and the end has the next number.
+/// Returns `None` for a higher number.
+fn byte_of(string: &str, character: usize) -> Option<usize> {
+    string.char_indices().map(|(at, _)| at).chain([string.len()]).nth(character - 1)
 }
 
 /// Calls `visit` for the matches from a character on, until it returns false.
@@ -469,6 +471,7 @@ fn visit(
     let start = byte_of(string, bounded(start, "start", 1..)?);
 
     flags.search(pattern, |search| {
+        let Some(start) = start else { return Ok(()) };
         let mut matches = Matches::starting_at(start);
         while let Some(found) = matches.next(search, string)? {
             if !visit(search, found)? {
@@ -494,7 +497,10 @@ fn nth(
     visit(string, pattern, start, flags, |search, found| {
         left -= 1;
         if left == 0 {
-            result = search.groups(string, found)?.get(group).cloned().flatten();
+            let groups = search.groups(string, found)?;
+            // In a pattern without parentheses, group 1 is the whole match.
+            let at = if group == 1 && groups.len() == 1 { 0 } else { group };
+            result = groups.get(at).cloned().flatten();
         }
         Ok(left != 0)
     })?;

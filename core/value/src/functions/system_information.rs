@@ -93,7 +93,7 @@ declarations! {
     #[sql(1039 getdatabaseencoding() -> NAME, Stable)]
     #[sql(2196 inet_client_addr() -> INET, Stable, lax)]
     #[sql(2197 inet_client_port() -> INT4, Stable, lax)]
-    #[sql(2198 inet_server_addr() -> TEXT, Stable, lax)]
+    #[sql(2198 inet_server_addr() -> INET, Stable, lax)]
     #[sql(2199 inet_server_port() -> INT4, Stable, lax)]
     #[sql(1215 obj_description(OID, NAME) -> TEXT, Stable)]
     #[sql(1348 obj_description(OID) -> TEXT, Stable)]

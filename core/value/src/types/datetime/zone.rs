@@ -201,7 +201,7 @@ impl Zone {
 
     /// Whether the clocks of the zone have ever been changed.
     pub(super) fn has_changes(&self) -> bool {
-        matches!(&self.rule, Rule::Clock(zone) if zone.preceding(timestamp(0)).next().is_some())
+        matches!(&self.rule, Rule::Clock(zone) if zone.following(Timestamp::MIN).next().is_some())
     }
 
     /// Returns the name that `SHOW TimeZone` prints.
@@ -365,6 +365,7 @@ fn posix_offset(text: &str) -> Option<(i32, &str)> {
     Some((if text.starts_with('-') { -seconds } else { seconds }, rest))
 }
 
+/// Converts local microseconds since 2000-01-01 to jiff's type, in whole seconds. Returns `None` if the year is outside its range.
 fn civil_time(local_micros: i64) -> Option<DateTime> {
     let day = 86_400 * SECOND;
     let (year, month, date) = civil_from_days(local_micros.div_euclid(day));

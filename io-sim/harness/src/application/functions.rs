@@ -142,8 +142,12 @@ pub(super) fn call(name: &str, values: &[Value], rng: &mut Rng) -> Result<Value,
         "permute" => Value::Int(permute(int(0)?, int(1)?, int(2)? as u64)?),
         _ if name.starts_with("random") => Value::Int(random(name, values, rng)?),
         "=" | "<>" | "!=" | "<" | "<=" | ">" | ">=" => {
-            let order =
-                if are_ints { int(0)?.cmp(&int(1)?) } else { double(0)?.total_cmp(&double(1)?) };
+            // Adding 0.0 turns a negative zero into zero.
+            let order = if are_ints {
+                int(0)?.cmp(&int(1)?)
+            } else {
+                (double(0)? + 0.0).total_cmp(&(double(1)? + 0.0))
+            };
             let sign = ['<', '=', '>'][(order as i8 + 1) as usize];
             Value::Bool(name.replace("!=", "<>").contains(sign))
         }

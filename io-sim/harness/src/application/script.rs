@@ -1,5 +1,7 @@
 //! Divides a schema into statements, and parses a script of pgbench into steps.
 
+use shardforge_core::parser::first_piece;
+
 use super::expression::{Expression, is_name_part};
 
 /// Commands of psql that a schema may contain. They change nothing in the database.
@@ -74,28 +76,11 @@ pub(super) struct Piece<'a> {
 
 /// Returns the length of the comment, quoted text, word or character at the beginning of `rest`.
 fn token_length(rest: &str) -> usize {
-    let until = |from: usize, end: &str| {
-        rest[from..].find(end).map_or(rest.len(), |at| from + at + end.len())
-    };
-    let word = |text: &str| text.find(|c| !is_name_part(c)).unwrap_or(text.len());
-    match rest.as_bytes() {
-        [b'-', b'-', ..] => until(2, "\n"),
-        [b'/', b'*', ..] => until(2, "*/"),
-        [b'\\', b';', ..] => 2,
-        [b'\'' | b'"', ..] => until(1, &rest[..1]),
-        [b'e' | b'E', b'\'', tail @ ..] => {
-            let mut at = 0;
-            while at < tail.len() && tail[at] != b'\'' {
-                at += if tail[at] == b'\\' { 2 } else { 1 };
-            }
-            rest.len().min(at + 3)
-        }
-        [b'$', ..] if rest[1 + word(&rest[1..])..].starts_with('$') => {
-            let tag = &rest[..2 + word(&rest[1..])];
-            until(tag.len(), tag)
-        }
-        _ => word(rest).max(rest.chars().next().map_or(0, char::len_utf8)),
+    // In pgbench this joins two statements.
+    if rest.starts_with("\\;") {
+        return 2;
     }
+    first_piece(rest, false).map_or(0, |piece| piece.text.len())
 }
 
 /// Divides a text at semicolons and commands. Comments between the pieces are dropped.
@@ -273,5 +258,17 @@ impl Script {
             open.pop();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_and_quotes_hide_their_semicolons() {
+        let found = pieces("/* a /* b; */ c; */ SELECT $x$;$x$ \\; SELECT e'\\';'; -- d;\nEND");
+        let texts = Vec::from_iter(found.iter().map(|piece| (piece.line, piece.text)));
+        assert_eq!(texts, [(1, "SELECT $x$;$x$ \\; SELECT e'\\';';"), (2, "END")]);
     }
 }

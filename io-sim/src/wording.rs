@@ -204,7 +204,11 @@ impl fmt::Display for PartFault {
 }
 
 impl FaultPlan {
-    /// Returns a phrase for each fault that lasts as long as the plan.
+    /// Returns a phrase for each fault that lasts as long as the plan, such as `1.00 % of the frames are lost`.
+    ///
+    /// A frame is a batch of messages from one node to another. An order is a message that makes a node create or remove its replica of
+    /// a shard. With `disturbs_orders`, the simulator delivers the earlier orders for a replica again when a new one is sent.
+    /// That flag also makes some planned changes of the leader fail, which has no phrase here.
     pub fn conditions(&self) -> Vec<String> {
         let network_faults = &self.network_faults;
         let times = self.store_times;

@@ -315,6 +315,8 @@ fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) 
     }
 }
 
+/// Adds the problems of a local replica, and updates the condition of its store.
+/// Halts the node if the store is detached (does not follow the log), and is the only replica or its log has grown too much.
 fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &mut Problems) {
     let health = shared.recovery.health.borrow();
     let shard = host.shard;
@@ -358,26 +360,33 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
     }
 }
 
-/// The replica that should lead instead of this one, and why. Damage weighs more than space, and space more than
-/// speed.
+/// Returns the voter that should lead the shard instead of this node, and the reason why this node should not.
+/// The reason is the first that applies: a damaged store, shutting down, a full disk, being slow.
+/// Returns `None` if this node is not the leader, no reason applies, or no peer can take over.
 fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static str)> {
     let term = host.group.leads()?;
     let health = shared.recovery.health.borrow();
     let condition = &host.store.condition;
     let is_full = SpaceLevel::Full <= space_level(shared);
     let members = host.group.members();
+    // During a change of members there are two sets of voters. The new leader must be in both.
     let is_voter = |id: &NodeId| members.membership.voters.iter().all(|set| set.contains(id));
     let candidates = health.peers().filter(|(id, _)| is_voter(id)).filter_map(|(id, peer)| {
+        // The peer needs a complete log (`is_trusted`) and an intact store.
         peer.replicas
             .get(&host.shard)
             .filter(|replica| replica.is_trusted && !replica.is_damaged)?;
+        // `true` means that the peer has disk space. Only damage moves the leadership to a peer with a full disk.
         let reason = match peer.space < SpaceLevel::Full {
+            // `may_serve_in` is false only if the store was detached (stopped following the log), which also marks it as damaged.
+            // A repair clears `is_damaged`, but a leader that has served in this term needs a new term to serve again.
             _ if condition.is_damaged() || !condition.may_serve_in(term) => "has a damaged store",
             true if shared.draining.get() => "is shutting down",
             true if is_full => "has a full disk",
             true if health.is_slower_than(peer) && !peer.was_slow => "is slow",
             _ => return None,
         };
+        // The peer must have an entry of this term, and may lack only a few committed entries.
         let status = host.group.status();
         let matched = status.matching.get(&id).copied().flatten().filter(|at| at.term == term)?;
         (status.committed?.index <= matched.index + knob::successor_lag_max()).then_some((
@@ -386,6 +395,7 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
             reason,
         ))
     });
+    // Prefer the best space level, then a peer that was not slow recently, then the lowest id.
     // All shards choose the same node, so their leaders stay together.
     candidates.min().map(|(_, id, reason)| (id, reason))
 }
@@ -428,6 +438,7 @@ fn apply(shared: &Rc<Shared>, strategy: RecoveryStrategy) -> Option<(&'static st
 }
 
 /// Flushes and compacts the stores from which rows were removed, one after the other.
+/// The work runs in the background. Returns false if it is already running, or no intact store needs it.
 fn reclaim(shared: &Rc<Shared>) -> bool {
     let mut hosts = shared.all_hosts();
     hosts.retain(|host| {

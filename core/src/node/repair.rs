@@ -72,6 +72,8 @@ pub(super) fn wanted(shared: &Rc<Shared>, from: NodeId, at: CopyPosition) {
     }
 }
 
+/// Sends a snapshot of the local store in chunks, each on request. `requests` holds the newest position that `to` has requested.
+/// Ends when the requests stop or the snapshot cannot be read. The result is always `None`, and exists only for `?`.
 async fn send_copy(
     shared: Rc<Shared>,
     to: NodeId,
@@ -133,6 +135,7 @@ fn require(holds: bool, otherwise: &str) -> Result<(), SnapshotError> {
     if holds { Ok(()) } else { Err(SnapshotError(otherwise.to_owned())) }
 }
 
+/// Requests one chunk from `source` until it arrives. Fails after a number of requests that grows with earlier timeouts.
 async fn fetch(
     shared: &Shared,
     host: &ShardHost,
@@ -153,6 +156,7 @@ async fn fetch(
     Err(SnapshotError("the node does not send it".to_owned()))
 }
 
+/// Stages a copy from `source`, replaces the store by it, and applies the later entries of the local log.
 async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(), SnapshotError> {
     let mut at = CopyPosition {
         shard: host.shard,

@@ -110,6 +110,7 @@ impl Scrubber {
         *self.task.borrow_mut() = Some(task);
     }
 
+    /// Returns the checksum of the pinned rows, or `None` if the store fails. Pauses before each chunk unless `is_urgent`.
     /// The node examines all errors of stores for damage, so they only end the scrub here.
     async fn read(
         &self,
@@ -251,6 +252,8 @@ async fn check_shard(
     Ok(problems.collect())
 }
 
+/// Waits for the checksum that the replica on `node` reports for the scrub `id`.
+/// The error is the reason why there is none, as the end of a sentence about the replica.
 async fn result_of(
     shared: &Shared,
     node: NodeId,

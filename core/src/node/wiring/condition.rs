@@ -44,6 +44,7 @@ impl StoreCondition {
         self.damage.borrow_mut().get_or_insert_with(|| what.to_string());
     }
 
+    /// Marks the store as damaged and detached, with `what` as the error. Bars the last term in which the replica has served.
     pub(in super::super) fn detach(&self, what: impl ToString) {
         self.damaged(what);
         self.is_detached.set(true);
@@ -66,6 +67,8 @@ impl StoreCondition {
         (!self.is_replacing.get() && !self.is_detached.get()).then(|| self.replacements.get())
     }
 
+    /// Returns whether the store allows its replica to serve as the leader of `term`. It does not while it is detached.
+    /// The last term served before `detach` stays barred after a repair, because the leader's state of that term is lost.
     pub(in super::super) fn may_serve_in(&self, term: u64) -> bool {
         !self.is_detached.get() && term != self.barred_term.get()
     }

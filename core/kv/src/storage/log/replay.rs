@@ -106,16 +106,16 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Applies the records of a batch, which may be broken.
-    /// `life` is the incarnation of the log that has written it. `has_votes` is as in `blind_damage`.
-    pub(super) fn apply(&mut self, segment: u64, life: u64, body: Body, has_votes: bool) {
-        self.life = life;
+    /// `incarnation` is that of the log that has written it. `has_votes` is as in `blind_damage`.
+    pub(super) fn apply(&mut self, segment: u64, incarnation: u64, body: Body, has_votes: bool) {
+        self.life = incarnation;
         for found in body.records {
             match found {
                 FoundRecord::Record(group, record, number) => {
                     self.record(segment, group, record, number);
                 }
                 FoundRecord::Spoiled(group, fields) => self.spoiled(group, fields, has_votes),
-                FoundRecord::Illegible => self.blind_damage(life, has_votes),
+                FoundRecord::Illegible => self.blind_damage(incarnation, has_votes),
             }
         }
     }

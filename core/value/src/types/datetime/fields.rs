@@ -35,6 +35,7 @@ const UNITS: &[&str] = &[
     "year",
 ];
 
+/// Returns the error for a unit that a type does not have: 0A000 if another type has it, otherwise 22023.
 fn unknown(field: &str, type_name: &str) -> SqlError {
     if UNITS.contains(&canonical(field).as_str()) {
         let message = format!("unit \"{field}\" not supported for type {type_name}");

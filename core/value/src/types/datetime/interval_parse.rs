@@ -68,6 +68,7 @@ pub fn parse_interval_as(
     Ok(Interval { months, days: days as i32, micros: micros as i64 })
 }
 
+/// The years, months, days and microseconds that have been read so far.
 #[derive(Default)]
 struct Sums([i128; 4]);
 
@@ -90,6 +91,7 @@ impl Sums {
         self.check().map(|()| 1 << at)
     }
 
+    /// Fails unless years, months and days fit into 32 bits each, and microseconds into 64 bits.
     fn check(&self) -> Result<(), DatetimeFault> {
         let fits = self.0[..MICROS].iter().all(|sum| i32::try_from(*sum).is_ok());
         ensure(fits && i64::try_from(self.0[MICROS]).is_ok(), DatetimeFault::Field)
@@ -160,6 +162,7 @@ impl Sums {
         Ok(if unit == "second" && Some(0.0) < fraction { SECOND_UNITS } else { bit })
     }
 
+    /// Adds an ISO 8601 interval without its leading `P`, such as `1Y2M3DT4H5M6S`. The time part follows the `T`.
     fn read_iso(&mut self, text: &str) -> Result<(), DatetimeFault> {
         ensure(!text.is_empty(), DatetimeFault::Syntax)?;
         let (date, time) = text.split_once('T').unwrap_or((text, ""));
@@ -167,7 +170,11 @@ impl Sums {
         self.read_iso_part(time, &["hour", "minute", "second"], ':', 6)
     }
 
-    /// Reads numbers with the initials of units, numbers with separators, or one number with `packed` digits.
+    /// Adds the date part or the time part of an ISO 8601 interval to the sums. An empty part adds nothing.
+    ///
+    /// A part has one of three forms: with initials (`1Y2M3D`, `4H5M6S`), with `separator` (`0001-02-03`, `04:05:06`), or packed into
+    /// one number (`00010203`, `040506`). `packed` is the number of digits of the last form, without a fraction.
+    /// `units` names the units that the part allows. The first three are in the order of the forms without initials.
     fn read_iso_part(
         &mut self,
         mut text: &str,
@@ -176,8 +183,10 @@ impl Sums {
         packed: usize,
     ) -> Result<(), DatetimeFault> {
         let has_initials = text.ends_with(char::is_alphabetic);
+        // The units of the form with separators. The fourth unit of a date, the week, can only be written with its initial: `2W`.
         let mut places = units[..3].iter();
         let unsigned = text.trim_start_matches('-');
+        // The packed form: the second and third unit have two digits each. `run` returns the position where the digits end.
         if run(unsigned, 0, u8::is_ascii_digit, b"") == packed
             && let Ok(value) = text.parse::<f64>()
         {
@@ -186,12 +195,14 @@ impl Sums {
             self.add(whole / 100 % 100, 0.0, units[1])?;
             return self.add(whole % 100, value.fract(), units[2]).map(drop);
         }
+        // The other two forms: each pass reads a number such as `-1.5` or `2e3`, and the initial or separator after it.
         while !text.is_empty() {
             let mut len = run(text, usize::from(text.starts_with('-')), u8::is_ascii_digit, b".");
             if let [b'e' | b'E', b'+' | b'-' | b'0'..=b'9', ..] = text.as_bytes()[len..] {
                 len = run(text, len + 2, u8::is_ascii_digit, b"");
             }
             let value: f64 = text[..len].parse().map_err(|_| DatetimeFault::Syntax)?;
+            // Up to this limit, an `f64` holds the whole part exactly, and the product in `add` cannot overflow.
             ensure(value.abs() <= 1e15, DatetimeFault::Field)?;
             let mut rest = text[len..].chars();
             let unit = match rest.next() {

@@ -10,6 +10,7 @@ const SECOND: i64 = 1_000_000;
 /// Appends an interval as text, for example `1 year 2 mons -3 days +04:05:06.7`.
 pub fn write_interval(out: &mut String, interval: &Interval) {
     let start = out.len();
+    // Whether the last field written was negative. A positive field directly after it has a plus sign.
     let mut before = false;
     let parts =
         [(interval.months / 12, "year"), (interval.months % 12, "mon"), (interval.days, "day")];

@@ -70,6 +70,7 @@ struct Fields {
     order: DateOrder,
 }
 
+/// Sets a field. Fails if it already has a value.
 fn set<T>(field: &mut Option<T>, value: T) -> Result<(), DatetimeFault> {
     ensure(field.replace(value).is_none(), DatetimeFault::Syntax)
 }
@@ -94,6 +95,7 @@ fn is_label(word: &str) -> bool {
     matches!(word, "t" | "j" | "jd" | "julian" | "y" | "m" | "d" | "h" | "mm" | "s")
 }
 
+/// Whether a word ends its token before a digit or `+`, as in `jan8`. Other words continue, as the time zone `est5edt` does.
 fn is_keyword(word: &str) -> bool {
     is_label(word)
         || matches!(word, "am" | "pm" | "ad" | "bc" | "today" | "tomorrow" | "yesterday")
@@ -101,10 +103,12 @@ fn is_keyword(word: &str) -> bool {
 }
 
 impl Fields {
+    /// Assigns the tokens of a text to fields. `is_time` is set for the types `time` and `timetz`.
     fn read(text: &str, is_time: bool, moment: Moment<'_>) -> Result<Self, DatetimeFault> {
         let lower = text.to_ascii_lowercase();
         let all = tokens(&lower, is_keyword)?;
         let mut fields = Self { is_time, order: moment.style.order, ..Self::default() };
+        // In a time of day, the first token can be a date only if a clock follows it, or if the last token is like `europe/berlin`.
         let is_dated = matches!(all[..], [_, (Form::Clock, _), ..] | [_, .., (Form::Joined, _)]);
         let mut rest = all.iter().copied().enumerate();
         while let Some((at, (form, text))) = rest.next() {
@@ -123,6 +127,7 @@ impl Fields {
                 Form::Joined if text.starts_with(char::is_alphabetic) => {
                     fields.set_zone(Zone::parse(text).map_err(DatetimeFault::Zone)?)?
                 }
+                // A time without colons and with a negative offset, such as `040506-08`.
                 Form::Joined => fields.labelled("t", form, text)?,
                 Form::Number if takes_date && fields.date_parts() == 0 && text.contains('.') => {
                     fields.date(text)?
@@ -141,17 +146,20 @@ impl Fields {
         set(&mut self.year, year).and(set(&mut self.month, month)).and(set(&mut self.day, day))
     }
 
+    /// Sets the date from a number of days since 2000-01-01.
     fn set_days(&mut self, days: i64) -> Result<(), DatetimeFault> {
         self.is_computed = true;
         let (year, month, day) = civil_from_days(days);
         self.set_date(year, month, day)
     }
 
+    /// Sets hours, minutes, seconds and microseconds. Fails if a part of the time is already set.
     fn set_time(&mut self, parts: [i64; 4]) -> Result<(), DatetimeFault> {
         self.micros = parts[3];
         self.time.iter_mut().zip(parts).try_for_each(|(field, value)| set(field, value))
     }
 
+    /// Sets a named time zone. It also fills `offset`, so that a second zone or offset in the text fails.
     fn set_zone(&mut self, zone: Zone) -> Result<(), DatetimeFault> {
         self.zone = Some(zone);
         set(&mut self.offset, 0)
@@ -173,6 +181,7 @@ impl Fields {
         )
     }
 
+    /// Reads a number without a label: a time (`040506`), one part of a date (`8`), or a whole date (`19990108`, `990108`).
     fn single_number(&mut self, text: &str) -> Result<(), DatetimeFault> {
         if self.is_time || self.date_parts() == 3 || text.contains('.') {
             return self.packed_time(text);
@@ -203,10 +212,12 @@ impl Fields {
             self.has_short_year = !is_long;
         }
         let field = match (self.year, self.month, self.day) {
+            // The day of the year, as in `1999.008`.
             (Some(_), None, None) if digits.len() == 3 && (1..=366).contains(&value) => {
                 (self.is_ordinal, self.month) = (true, Some(1));
                 &mut self.day
             }
+            // `08-jan-1999` in the order YMD: the number that was read as the year is the day.
             (Some(_), Some(_), None) if self.has_month_name && is_long && self.has_short_year => {
                 (self.day, self.has_short_year) = (self.year.take(), false);
                 &mut self.year
@@ -237,6 +248,7 @@ impl Fields {
         match label {
             "t" => self.packed_time(text),
             "y" => set(&mut self.year, small(text)?),
+            // `m` means minutes once both the month and the hour are set.
             "m" if self.month.and(self.time[0]).is_none() => set(&mut self.month, small(text)?),
             "d" => set(&mut self.day, small(text)?),
             "h" => set(&mut self.time[0], small(text)?),
@@ -246,12 +258,14 @@ impl Fields {
                 set(&mut self.time[2], small(digits)?)
             }
             _ => {
+                // The labels `j`, `jd` and `julian`: a Julian day, counted from `DATE_MIN`. Its fraction is the time of day.
                 self.set_days(small(digits)? + i64::from(DATE_MIN))?;
                 fraction.map_or(Ok(()), |part| self.set_time([0, 0, 0, (part * DAY as f64) as i64]))
             }
         }
     }
 
+    /// Reads a word that is not a label: a special value, a modifier such as `pm`, a weekday, a month or a time zone.
     fn word(&mut self, word: &str, moment: Moment<'_>) -> Result<(), DatetimeFault> {
         let now = || moment.zone.to_local(moment.now);
         match word {
@@ -363,9 +377,11 @@ pub(crate) fn parse_zoned_time(text: &str, moment: Moment<'_>) -> Result<(i64, i
     zoned_time(text, moment).map_err(|fault| fault.error(text, "time with time zone"))
 }
 
+/// Returns the microseconds since midnight and the offset in seconds east of Greenwich. A date only determines the offset.
 fn zoned_time(text: &str, moment: Moment<'_>) -> Result<(i64, i32), DatetimeFault> {
     let fields = Fields::read(text, true, moment)?;
     let days = if fields.date_parts() == 0 {
+        // A zone such as `europe/berlin` in the text needs a date, because its offset varies. The session's zone uses today.
         ensure(!fields.zone.as_ref().is_some_and(Zone::has_changes), DatetimeFault::Syntax)?;
         moment.zone.to_local(moment.now).div_euclid(DAY)
     } else {
@@ -394,6 +410,7 @@ pub fn parse_timestamptz(text: &str, moment: Moment<'_>) -> Result<i64, SqlError
     timestamp(text, true, moment)
 }
 
+/// Returns the microseconds since 2000-01-01: in UTC with `is_zoned`, otherwise in the local time as written.
 fn timestamp(text: &str, is_zoned: bool, moment: Moment<'_>) -> Result<i64, SqlError> {
     let name = if is_zoned { "timestamp with time zone" } else { "timestamp" };
     let fail = |fault: DatetimeFault| fault.error(text, name);

@@ -31,6 +31,7 @@ struct Shown {
     before_christ: bool,
 }
 
+/// Returns the date for a number of days since 2000-01-01. Year 0 becomes 1 BC.
 fn shown(days: i64) -> Shown {
     let (year, month, day) = civil_from_days(days);
     let before_christ = year <= 0;
@@ -164,6 +165,7 @@ fn seconds(out: &mut String, parts: &Parts, wide: bool) {
     write_fraction(out, parts.micros.abs());
 }
 
+/// Appends an interval in the style `postgres_verbose`, such as `@ 1 year 2 mons ago`.
 fn verbose(out: &mut String, parts: &Parts) {
     out.push('@');
     let mut is_zero = true;
@@ -210,6 +212,7 @@ fn verbose(out: &mut String, parts: &Parts) {
     }
 }
 
+/// Appends an interval in the style `sql_standard`: `1-2` for years and months, `3 4:05:06` for days and a time, or `+1-2 +3 +4:05:06`.
 fn sql_standard(out: &mut String, parts: &Parts) {
     let all = parts.all();
     let negative = all.iter().any(|n| *n < 0);
@@ -254,6 +257,7 @@ fn sql_standard(out: &mut String, parts: &Parts) {
     seconds(out, parts, true);
 }
 
+/// Appends an interval in the style `iso_8601`, such as `P1Y2M3DT4H5M6S`.
 fn iso_8601(out: &mut String, parts: &Parts) {
     let all = parts.all();
     if all.iter().all(|n| *n == 0) {

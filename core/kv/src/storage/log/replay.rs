@@ -69,7 +69,7 @@ struct Group {
     /// Whether a recovery has reported damage after the last hole.
     is_recovered: bool,
     /// The indexes from which the log was written again after such a recovery, with the value of `holes`. Raft has compared
-    /// the entries before them with those of the leader.
+    /// the entries before them with those of the leader. The index after the entry of a valid `Trusted` record counts too.
     matched: BTreeSet<(u64, u64)>,
     /// Indexes of entries with a broken payload that were not written again.
     lost: BTreeSet<u64>,
@@ -235,7 +235,9 @@ impl Replay {
             LogRecord::Trusted { last: Some(last) } if checks_end && group.last() != Some(last) => {
                 group.suspect(true, Some(last.index));
             }
-            LogRecord::Trusted { .. } => {
+            LogRecord::Trusted { last } => {
+                // The log ended with this entry after all holes so far, so none of them has replaced it.
+                group.matched.extend(last.map(|last| (last.index.saturating_add(1), group.holes)));
                 group.suspicion = None;
                 group.vote_in_doubt = false;
             }
@@ -435,6 +437,14 @@ mod tests {
         assert_eq!(terms_after_hole(&[entry(2, 0)]), [2]);
         let up_to = LogPosition { term: 2, index: 1 };
         assert!(terms_after_hole(&[LogRecord::Purge { up_to }]).is_empty());
+    }
+
+    #[test]
+    fn a_new_term_can_follow_the_entry_that_was_trusted_after_a_hole() {
+        let trusted = |term| LogRecord::Trusted { last: Some(LogPosition { term, index: 2 }) };
+        let group = after_hole(&[trusted(1), entry(3, 3)]);
+        assert_eq!((group.entries.len(), group.trust), (4, Trust::Whole));
+        assert_eq!(terms_after_hole(&[trusted(2), entry(3, 3)]), [1, 1, 1]);
     }
 
     #[test]

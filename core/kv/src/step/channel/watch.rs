@@ -25,6 +25,10 @@ impl<T> Shared<T> {
 
     fn wake_all(&self) {
         let mut waiting = self.waiting.borrow_mut();
+        // No task waits for most of the values that openraft publishes.
+        if waiting.is_empty() {
+            return;
+        }
         for (_, waker) in waiting.drain(..) {
             waker.wake();
         }

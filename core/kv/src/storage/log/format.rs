@@ -74,8 +74,11 @@ impl Header {
         padded(HEADER_BYTES + self.body_bytes as usize)
     }
 
-    fn put(&mut self, out: &mut BytesMut) {
-        let start = out.len();
+    /// Sets the checksum of the header, and returns its bytes.
+    fn encode(&mut self) -> [u8; HEADER_BYTES] {
+        // In an array each field takes one store. `BytesMut` calls `memcpy` for each.
+        let mut bytes = [0; HEADER_BYTES];
+        let mut out = &mut bytes[..CRC_AT];
         out.put_slice(&MAGIC);
         out.put_u16(u16::from(LOG_BATCH.version));
         out.put_u16(self.flags);
@@ -91,9 +94,10 @@ impl Header {
         out.put_u32(self.record_count);
         out.put_u32(self.directory_crc);
         out.put_u32(0);
-        self.crc = crc32c::crc32c(&out[start..]);
-        out.put_u32(self.crc);
-        assert_eq!(out.len() - start, HEADER_BYTES, "size of the header differs from the format");
+        assert!(out.is_empty(), "size of the header differs from the format");
+        self.crc = crc32c::crc32c(&bytes[..CRC_AT]);
+        bytes[CRC_AT..].copy_from_slice(&self.crc.to_be_bytes());
+        bytes
     }
 
     /// Reads the fields without checking them.
@@ -186,7 +190,7 @@ pub(super) fn encode(header: &mut Header, records: &[Outgoing]) -> Bytes {
     assert!(body_bytes < u32::MAX as usize, "batch exceeds its maximum size");
 
     // Build the directory. Each entry has a checksum of its payload and a checksum of itself.
-    let mut directory = BytesMut::with_capacity(records.len() * ENTRY_BYTES);
+    let mut directory = Vec::<u8>::with_capacity(records.len() * ENTRY_BYTES);
     let mut at = 0usize;
     for Outgoing { group, record, number } in records {
         let [head, rest] = record.payload();
@@ -213,7 +217,7 @@ pub(super) fn encode(header: &mut Header, records: &[Outgoing]) -> Bytes {
     header.record_count = records.len() as u32;
     header.directory_crc = crc32c::crc32c(&directory);
     let mut out = BytesMut::with_capacity(padded(HEADER_BYTES + body_bytes));
-    header.put(&mut out);
+    out.put_slice(&header.encode());
     out.put_slice(&directory);
     for outgoing in records {
         outgoing.record.payload().into_iter().for_each(|part| out.put_slice(part));

@@ -125,11 +125,11 @@ fn load(clients: u32, changed: &[(&str, u32)]) -> (f64, Duration, bool) {
 #[test]
 fn hundreds_of_clients_cause_no_election_and_do_not_delay_a_cheap_one() {
     let (peak, ..) = load(16, &[]);
-    let (rate, read, is_calm) = load(400, &[]);
+    let (rate, read, is_calm) = load(600, &[]);
     assert!(is_calm && 0.8 * peak <= rate, "{rate:.0} of {peak:.0} commits a second");
     assert!(read < SECOND / 10, "{read:?}");
-    let (_, read, is_calm) = load(400, &[("round_units", u32::MAX)]);
-    assert!(!is_calm && SECOND / 4 < read, "the load is too low to need admission: {read:?}");
+    let (_, read, is_calm) = load(600, &[("round_units", u32::MAX)]);
+    assert!(!is_calm && SECOND / 2 < read, "the load is too low to need admission: {read:?}");
 }
 
 #[test]

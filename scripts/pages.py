@@ -176,8 +176,8 @@ def main():
     if os.getpid() == 1:
         return run(sys.argv[1], pathlib.Path(sys.argv[2]))
     check_comparison()
-    # PostgreSQL's server does not run as root.
-    user = ["--map-user=1000", "--map-group=1000", "--keep-caps"]
+    # PostgreSQL's server does not run as root. It needs a user with a name, and each Debian has this one.
+    user = ["--map-user=65534", "--map-group=65534", "--keep-caps"]
     isolated = ["unshare", *user, "--net", "--pid", "--kill-child", "--mount-proc", sys.executable, __file__]
     failed = False
     for page in sys.argv[1:]:

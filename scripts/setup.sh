@@ -47,6 +47,7 @@ has_libclang() {
         compgen -G "/usr/lib/llvm-*/lib/clang/*/include/stddef.h" >/dev/null
 }
 has_module() { /usr/bin/python3 -c "import $1" 2>/dev/null; }
+has_libpython() { compgen -G "/usr/lib/*/libpython3*.so.1.0" >/dev/null; }
 has_postgres() { compgen -G "/usr/lib/postgresql/*/bin/postgres" >/dev/null; }
 has_pgbench() { has pgbench || compgen -G "/usr/lib/postgresql/*/bin/pgbench" >/dev/null; }
 
@@ -71,6 +72,7 @@ test|has pgrep|procps|finds the processes that a test has started
 test|has python3|python3|runs drivers of the end-to-end scripts
 test|has_module ensurepip|python3-venv|installs pyarrow and aioquic, clients of the bulk protocol and of the peer port
 test|has_module pip|python3-pip|installs the messages of OpenTelemetry for the test of traces
+test|has_libpython|libpython3-dev|the collector of that test is linked with this library
 test|has openssl|openssl|checks the certificates of nodes
 test|has chromium|chromium|shows the web console to its tests
 test|has npm|npm|installs Playwright and axe-core, which drive that browser

@@ -203,7 +203,11 @@ def jump(folder):
 def minority(folder):
     prepare, shift = shiftable_clocks(folder)
     with cluster(3, "sharding.initial_shard_count = 1\n", before=prepare) as nodes:
-        leader = lambda: json.loads(command("status", "--format", "json", "--peer-addr", nodes[0].peer))["shards"][0]["leader"]
+        def leader():
+            """Returns the leader of s0. `status` exits with 3 while any shard has none, as after the start."""
+            output = command("status", "--format", "json", "--peer-addr", nodes[0].peer, code=None)
+            return json.JSONDecoder().raw_decode(output)[0]["shards"][0]["leader"]
+
         wrong = nodes[leader() % 3]
         shift(wrong, 30)
         until(lambda: "from the majority" in wrong.sql("table shardforge_alarms"))

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Replays all fuzz corpora, then runs each fuzz target for a while.
 #
-#     scripts/fuzz.sh [--seconds 20] [--seed 1] [--unguided] [TARGET...]
+#     scripts/fuzz.sh [--seconds 20] [--seed 1] [TARGET...]
 #
 # A target is a file in fuzz/fuzz_targets. Its corpus is the directory fuzz/corpus/<target>, its dictionary
 # the file fuzz/dictionaries/<target>.dict.
@@ -12,8 +12,8 @@
 # With seed 1 each run starts from the corpus alone, so its result does not depend on earlier runs. With any
 # other seed a run continues from the inputs that earlier runs with that seed have found.
 #
-# The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. With --unguided it uses the
-# libraries of the tests, and tries up to 10,000 mutations of each input of the corpus, for a second or two.
+# The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. They are not optimised.
+# For a run of an hour or more, set CARGO_PROFILE_FUZZ_OPT_LEVEL=1.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
@@ -21,13 +21,11 @@ cd -- "$root"
 
 seconds=20
 seed=1
-guided=yes
 targets=()
 while [[ $# -gt 0 ]]; do
     case $1 in
         --seconds) seconds=${2:?--seconds needs a number}; shift ;;
         --seed) seed=${2:?--seed needs a number}; shift ;;
-        --unguided) guided=no ;;
         -*) sed -n '2,16s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 2 ;;
         *) targets+=("$1") ;;
     esac
@@ -43,16 +41,10 @@ if [[ ${#targets[@]} -eq 0 ]]; then
     exit 0
 fi
 
-if [[ $guided == yes ]]; then
-    # The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
-    triple=x86_64-unknown-linux-gnu
-    (cd fuzz && cargo build --locked --profile fuzz --target "$triple" --bins)
-    programs=$CARGO_TARGET_DIR/$triple/fuzz
-else
-    # With a test among the targets, the libraries have the same features as in scripts/test.sh.
-    cargo build --locked --release --workspace --test purity "${targets[@]/#/--bin=}"
-    programs=$CARGO_TARGET_DIR/release
-fi
+# The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
+triple=x86_64-unknown-linux-gnu
+(cd fuzz && cargo build --locked --profile fuzz --target "$triple" "${targets[@]/#/--bin=}")
+programs=$CARGO_TARGET_DIR/$triple/fuzz
 
 run() {
     local target=$1 binary corpus found artifacts words count inputs=() options
@@ -71,14 +63,6 @@ run() {
     count=$(find ${inputs[@]:-/dev/null} -type f | wc -l)
     printf '\n-- %s: replaying %s inputs\n' "$target" "$count"
     "$binary" "${options[@]}" -runs=0 ${inputs[@]+"${inputs[@]}"} || return 1
-    if [[ $guided == no ]]; then
-        # libFuzzer chooses among several inputs by their coverage. So each input gets a run of its own.
-        for file in "$corpus"/*; do
-            [[ -s $file ]] || continue
-            "$binary" "${options[@]}" -seed="$seed" -keep_seed=1 -seed_inputs="$file" -runs=10000 -max_total_time=1 || return 1
-        done
-        return
-    fi
     printf '\n-- %s: fuzzing for %s s\n' "$target" "$seconds"
     # `exec` replaces this subshell, so that a signal to the subshell ends the target.
     exec "$binary" "${options[@]}" -seed="$seed" -max_total_time="$seconds" \

@@ -45,12 +45,12 @@ about() {
         pages) echo "links, the generated reference, and the commands of the README and the tutorial" ;;
         instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
         campaign) echo "seeds of the simulator that depend on the commit" ;;
-        fuzz) echo "replay the fuzz corpora, then mutate each of their inputs" ;;
+        fuzz) echo "fuzz the targets that need no node, with coverage and a seed from the commit" ;;
         clients) echo "long: the other clients, the console and the commands" ;;
         guides) echo "long: the commands of the guides" ;;
         simulators) echo "long: 50 seeds of each recovery scenario under madsim and turmoil" ;;
         bugs) echo "long: the tests and the simulator find each planted bug" ;;
-        coverage) echo "long: fuzz each target with coverage, and with a seed from the commit" ;;
+        coverage) echo "long: fuzz each target for a minute" ;;
         release) echo "long: the program of cargo build --release contains no simulated clock" ;;
         dependencies) echo "long: cargo deny, which downloads advisories from GitHub" ;;
     esac
@@ -111,7 +111,9 @@ stage_campaign() {
     "$programs/campaign" run --base "$seed" --seeds 10 --no-shrink --folder "$CARGO_TARGET_DIR/short-campaign"
 }
 
-stage_fuzz() { "$here/fuzz.sh" --unguided; }
+stage_fuzz() {
+    "$here/fuzz.sh" --seconds 10 --seed "$seed" api_request bulk_load log_segment peer_frame peer_stream pgwire_frame sql_text
+}
 
 stage_clients() {
     step clients/api/run.py hostile floods manager limits
@@ -146,8 +148,9 @@ stage_dependencies() {
 stage_release() {
     cargo build --locked --release
     local defined
-    defined=$(nm --defined-only --format=posix "$SHARDFORGE_BIN")
-    grep -q '^main T' <<<"$defined"
+    defined=$(nm --dynamic --defined-only --format=posix "$SHARDFORGE_BIN")
+    # jemalloc replaces malloc in the same way, so this list shows such functions.
+    grep -q '^malloc T' <<<"$defined"
     if grep -E '^(clock_gettime|getrandom) ' <<<"$defined"; then
         echo "a simulator is linked into the server" >&2
         return 1

@@ -80,18 +80,26 @@ async fn send_copy(
     mut at: CopyPosition,
     mut requests: watch::Receiver<CopyPosition>,
 ) -> Option<()> {
-    let host = shared.host(at.shard).filter(|host| !host.group.is_installing())?;
-    let mut open = host.machine.open_snapshot().await.ok()?;
+    let opening = async {
+        let host = shared.host(at.shard).filter(|host| !host.group.is_installing())?;
+        let mut open = host.machine.open_snapshot().await.ok()?;
+        let chunk = open.source.next_chunk().await.ok()?;
+        Some((open, chunk))
+    };
+    let Some((mut open, mut chunk)) = opening.await else {
+        // No chunk was sent, so a repeated request may begin with another snapshot. The store may be repaired by then.
+        let mut wanted = shared.recovery.repairs.wanted.borrow_mut();
+        wanted.retain(|(node, _), last| *node != to || *last.borrow() != at);
+        return None;
+    };
     loop {
-        let message = PeerMessage::CopyChunk(
-            at,
-            Box::new((open.meta.clone(), open.source.next_chunk().await.ok()?)),
-        );
+        let message = PeerMessage::CopyChunk(at, Box::new((open.meta.clone(), chunk)));
         while *requests.borrow_and_update() == at {
             shared.send(to, &message);
             shared.step.timeout(knob::repair_wait_max(), requests.changed()).await.ok()?.ok()?;
         }
         at.number += 1;
+        chunk = open.source.next_chunk().await.ok()?;
     }
 }
 

@@ -115,6 +115,13 @@ impl DrawnLimits {
     /// Returns the limits for the time before and after the faults. No shard gives up a running transaction with them.
     pub(crate) fn calm(mut self) -> Self {
         self.0.retain(|name, _| !PATIENCES.contains(name));
+        // The commit of a schema has hundreds of small parts. Few at a time, they outlast a low timeout in each attempt.
+        if ["commit_piece_bytes", "commit_parts_at_once"]
+            .iter()
+            .all(|name| self.0.contains_key(name))
+        {
+            self.0.remove("commit_timeout");
+        }
         let longest = Self::default().lowest("lock_renew_every");
         self.0.entry("lock_renew_every").and_modify(|all| *all = all.map(|ms| ms.min(longest)));
         self

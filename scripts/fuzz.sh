@@ -13,7 +13,7 @@
 # other seed a run continues from the inputs that earlier runs with that seed have found.
 #
 # The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. They are not optimised.
-# For a run of an hour or more, set CARGO_PROFILE_FUZZ_OPT_LEVEL=1.
+# For long runs and for sql_statements, set CARGO_PROFILE_FUZZ_OPT_LEVEL=1.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"

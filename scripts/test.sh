@@ -129,14 +129,15 @@ stage_clients() {
 
 stage_guides() { scripts/pages.py docs/guides/*.md; }
 
-stage_simulators() { SIM_SEEDS=50 SIM_BASE=$seed cargo test "${everything[@]}" --test madsim --test turmoil recovery; }
+stage_simulators() { SIM_SEEDS=50 SIM_BASE=$seed cargo test "${everything[@]}" --no-fail-fast --test madsim --test turmoil recovery; }
 
 stage_bugs() {
     step "$here/campaign.sh" bug-tests
     step "$here/campaign.sh" bugs --ranges 1
 }
 
-stage_coverage() { "$here/fuzz.sh" --seconds 60 --seed "$seed"; }
+# Without optimisation, one input of sql_statements takes seconds.
+stage_coverage() { CARGO_PROFILE_FUZZ_OPT_LEVEL=1 "$here/fuzz.sh" --seconds 60 --seed "$seed"; }
 
 stage_dependencies() {
     command -v cargo-deny >/dev/null || cargo install --locked cargo-deny

@@ -111,10 +111,11 @@ pub(crate) fn in_own_thread<T: Send + 'static>(scenario: impl FnOnce() -> T + Se
     std::thread::spawn(scenario).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Returns `SIM_SEED` alone, or else `SIM_SEEDS` seeds from `SIM_BASE`. The default is seed 1.
+/// Returns `SIM_SEED` alone, or else `SIM_SEEDS` seeds from `SIM_BASE`. The default is the seeds 1 to 3.
 pub(crate) fn seeds() -> Range<u64> {
     let first = seed_or(number("SIM_BASE").unwrap_or(1));
-    first..first + number("SIM_SEEDS").filter(|_| number("SIM_SEED").is_none()).unwrap_or(1)
+    let count = if number("SIM_SEED").is_some() { 1 } else { number("SIM_SEEDS").unwrap_or(3) };
+    first..first + count
 }
 
 /// Returns `SIM_SEED` if it is set.

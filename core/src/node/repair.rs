@@ -143,7 +143,13 @@ fn require(holds: bool, otherwise: &str) -> Result<(), SnapshotError> {
     if holds { Ok(()) } else { Err(SnapshotError(otherwise.to_owned())) }
 }
 
-/// Requests one chunk from `source` until it arrives. Fails after a number of requests that grows with earlier timeouts.
+fn reports_damage(shared: &Shared, peer: NodeId, shard: ShardId) -> bool {
+    let health = shared.recovery.health.borrow();
+    health.replicas(shard).any(|(node, replica)| node == peer && replica.is_damaged)
+}
+
+/// Requests one chunk from `source` until it arrives. Fails after a number of requests that grows with earlier timeouts,
+/// or if the source reports damage instead.
 async fn fetch(
     shared: &Shared,
     host: &ShardHost,
@@ -158,8 +164,10 @@ async fn fetch(
         if let Ok(Ok(chunk)) = shared.step.timeout(knob::repair_ask_again(), chunk).await {
             return Ok(chunk);
         }
+        awaited.borrow_mut().remove(&at);
+        // Two replicas that are damaged at the same time can choose each other.
+        require(!reports_damage(shared, source, at.shard), "its store is damaged too")?;
     }
-    awaited.borrow_mut().remove(&at);
     host.repair_timeouts.update(|count| count.saturating_add(1));
     Err(SnapshotError("the node does not send it".to_owned()))
 }

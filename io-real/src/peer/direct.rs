@@ -5,12 +5,16 @@
 //!
 //! The receiver writes [`ALIVE`] when it has accepted the sender, and again after each second in which bytes have arrived.
 //! It ends with [`END`], the code of a gRPC status in one byte, and its message.
+//!
+//! After a cut of the network, TCP repeats its lost segments in doubling intervals. A new connection can therefore work seconds before
+//! the old one continues. So the sender opens further connections while [`ALIVE`] is late, and keeps the one that answers first.
 
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, Stream, StreamExt};
 use shardforge_proto::peer::{prefixed, take_prefixed};
 use shardforge_proto::v1;
@@ -29,10 +33,16 @@ pub(super) const PREFACE: &[u8; 24] = b"ShardForge frames 1\r\n\r\n\0";
 const ALIVE: u8 = 0;
 const END: u8 = 1;
 const PING: [u8; 4] = [0; 4];
-const PING_EVERY: Duration = Duration::from_secs(1);
+/// Each interval of [`ALIVE_EVERY`] contains a ping.
+const PING_EVERY: Duration = Duration::from_millis(500);
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
+/// After this time without [`ALIVE`], the sender tries to replace the connection.
+const ALIVE_LATE: Duration = Duration::from_millis(1_500);
+/// It begins an attempt in this interval. The earlier ones continue, because a distant node needs longer.
+const REPLACE_EVERY: Duration = Duration::from_millis(400);
 /// The sender gives up after this time without [`ALIVE`].
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// The receiver gives up after so many intervals of [`PING_EVERY`] without a byte.
+/// The receiver gives up after so many intervals of [`ALIVE_EVERY`] without a byte.
 const SILENT_INTERVALS_MAX: u32 = 10;
 /// The size of the buffers of both ends.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -51,12 +61,19 @@ impl DirectSender {
         Ok(Self(stream))
     }
 
-    /// Sends frames until the connection ends. Returns the reason.
-    pub(super) async fn send_all(self, frames: impl Stream<Item = v1::Frame> + Unpin) -> Status {
+    /// Sends frames until the connection ends, or until one from `connect` replaces it. Returns that one, or the reason of the end.
+    /// The last frames may be lost in both cases.
+    pub(super) async fn send_all<F: Future<Output = Option<Self>>>(
+        self,
+        frames: impl Stream<Item = v1::Frame> + Unpin,
+        connect: impl Fn() -> F,
+    ) -> Result<Self, Status> {
         let (reader, writer) = tokio::io::split(self.0);
-        let write = write_frames(writer, frames).map(|written| written.map_err(broken));
-        let Err(status) = tokio::try_join!(biased; write, watch(reader));
-        status
+        tokio::select! {
+            biased;
+            Err(error) = write_frames(writer, frames) => Err(broken(error)),
+            watched = watch(reader, connect) => watched,
+        }
     }
 }
 
@@ -64,16 +81,41 @@ fn broken(error: io::Error) -> Status {
     Status::unavailable(error.to_string())
 }
 
-fn ticks() -> Interval {
-    let mut ticks = tokio::time::interval(PING_EVERY);
+fn ticks(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
 
-/// Returns when the receiver has ended the connection, or is silent.
-async fn watch(mut reader: impl AsyncRead + Unpin) -> Result<Infallible, Status> {
+/// Returns a new connection that has answered while this one was silent. Fails if the receiver has ended it, or stays silent.
+async fn watch<F: Future<Output = Option<DirectSender>>>(
+    mut reader: impl AsyncRead + Unpin,
+    connect: impl Fn() -> F,
+) -> Result<DirectSender, Status> {
     loop {
-        read_alive(&mut reader).await?;
+        tokio::select! {
+            biased;
+            alive = read_alive(&mut reader) => alive?,
+            replacement = replace_when_late(&connect) => return Ok(replacement),
+        }
+    }
+}
+
+/// Waits for [`ALIVE_LATE`], and then opens connections until one is accepted. [`SILENCE_MAX`] bounds their number.
+async fn replace_when_late<F: Future<Output = Option<DirectSender>>>(
+    connect: impl Fn() -> F,
+) -> DirectSender {
+    tokio::time::sleep(ALIVE_LATE).await;
+    let mut ticks = ticks(REPLACE_EVERY);
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(attempt) = attempts.next() => if let Some(sender) = attempt {
+                return sender;
+            },
+            _ = ticks.tick() => attempts.push(connect()),
+        }
     }
 }
 
@@ -98,7 +140,7 @@ async fn write_frames(
     mut frames: impl Stream<Item = v1::Frame> + Unpin,
 ) -> io::Result<()> {
     let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
-    let mut ticks = ticks();
+    let mut ticks = ticks(PING_EVERY);
     loop {
         let mut next = tokio::select! {
             biased;
@@ -132,7 +174,7 @@ pub(super) async fn receive(mut stream: Examined, service: &PeerService) -> Stat
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
     // The connection may be broken already.
-    let _ = timeout(PING_EVERY, report).await;
+    let _ = timeout(ALIVE_EVERY, report).await;
     status
 }
 
@@ -141,7 +183,7 @@ async fn receive_frames(
     reception: &Reception,
 ) -> Result<Infallible, Status> {
     let mut received = BytesMut::new();
-    let mut ticks = ticks();
+    let mut ticks = ticks(ALIVE_EVERY);
     let mut silent_intervals = 0;
     write_alive(stream).await?;
     loop {

@@ -398,29 +398,47 @@ impl<N: Network> LinkTask<N> {
             End::Finished => {}
             end @ (End::Broken(_) | End::Refused(_)) => return end,
         }
-        let compresses = self.compresses;
-        let frames =
-            self.queue.stream().map(|frame| if compresses { compressed(frame) } else { frame });
         match successor {
-            Successor::Direct(sender) => {
-                let _up = self.count_as_up("tcp");
-                sender.send_all(frames).await.into()
-            }
+            Successor::Direct(sender) => self.send_directly(sender).await,
             Successor::Quic(sender) => {
                 let _up = self.count_as_up("quic");
-                sender.send_all(frames).await.into()
+                sender.send_all(self.frames()).await.into()
             }
         }
     }
 
+    /// Returns the queued frames in the form for a direct connection or QUIC.
+    fn frames(&self) -> impl Stream<Item = v1::Frame> + Unpin + Send + use<N> {
+        let compresses = self.compresses;
+        self.queue.stream().map(move |frame| if compresses { compressed(frame) } else { frame })
+    }
+
+    /// Sends frames over a direct connection, and over those that replace it.
+    async fn send_directly(&self, mut sender: DirectSender) -> End {
+        let _up = self.count_as_up("tcp");
+        loop {
+            let connect = || async { self.greet().await.ok() };
+            sender = match sender.send_all(self.frames(), connect).await {
+                Ok(replacement) => replacement,
+                Err(status) => return status.into(),
+            };
+            tracing::warn!(peer = self.peer(), address = self.address, "silent link is replaced");
+            if !self.lose_queue() {
+                return End::Finished;
+            }
+        }
+    }
+
+    /// Opens a direct connection. The error is a sentence for the log.
+    async fn greet(&self) -> Result<DirectSender, String> {
+        let stream =
+            dial(self.network.clone(), &self.address).await.map_err(|error| cause(&*error))?;
+        DirectSender::greet(stream).await.map_err(|status| reason_of(&status))
+    }
+
     /// Opens a direct connection. Logs the reason and returns `None` if that fails.
     async fn connect_directly(&self) -> Option<Successor> {
-        let connect = async {
-            let stream =
-                dial(self.network.clone(), &self.address).await.map_err(|error| cause(&*error))?;
-            DirectSender::greet(stream).await.map_err(|status| reason_of(&status))
-        };
-        let connected = tokio::time::timeout(DIRECT_TIMEOUT, connect).await;
+        let connected = tokio::time::timeout(DIRECT_TIMEOUT, self.greet()).await;
         connected
             .unwrap_or_else(|_| Err(NO_ANSWER.to_owned()))
             .inspect_err(|reason| {

@@ -185,7 +185,7 @@ async fn both_ends_of_a_direct_connection_give_up_a_silent_peer() {
     there.write_u8(0).await.unwrap();
     let stream = crate::stream::Examined::new(Box::new(Pipe(here)), None);
     let sender = direct::DirectSender::greet(stream).await.unwrap();
-    let sending = tokio::spawn(sender.send_all(futures_util::stream::pending()));
+    let sending = tokio::spawn(sender.send_all(futures_util::stream::pending(), || async { None }));
     for (sent, reason) in
         [(&[][..], "silent"), (&[255; 4], "exceeds"), (&[0, 0, 0, 1, 7], "decoded")]
     {
@@ -195,7 +195,45 @@ async fn both_ends_of_a_direct_connection_give_up_a_silent_peer() {
         within(pipe.read_to_end(&mut answer)).await.unwrap();
         assert!(String::from_utf8_lossy(&answer).contains(reason), "{answer:?}");
     }
-    assert_eq!(within(sending).await.unwrap().message(), super::links::NO_ANSWER);
+    let status = within(sending).await.unwrap().err().unwrap();
+    assert_eq!(status.message(), super::links::NO_ANSWER);
+}
+
+/// Passes connections on. After a change of `cuts`, the earlier ones stay open and pass nothing.
+async fn stalling_proxy(wires: Wires, mut listener: Wire, cuts: watch::Sender<u32>) {
+    loop {
+        let mut client = listener.accept().await.unwrap().0;
+        let mut server = wires.connect("there:1".into()).await.unwrap().0;
+        let mut cut = cuts.subscribe();
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+                _ = cut.changed() => std::future::pending().await,
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn a_new_direct_connection_replaces_a_stalled_one_while_the_link_stays_up() {
+    let wires = Wires::default();
+    let metrics = Metrics::default();
+    let mut receiver = receiver(&wires).await;
+    let cuts = watch::Sender::new(0);
+    let listener = wires.listen("proxy:1").await.unwrap();
+    tokio::spawn(stalling_proxy(wires.clone(), listener, cuts.clone()));
+    let (mut links, mut lost) = sender_over(&wires, Transport::Tcp, &metrics);
+    links.peers_changed(vec![(THERE, "proxy:1".into())]);
+    while !uses(&metrics, "tcp") {
+        links.send(THERE, frame(7, 1));
+        assert_eq!(within(receiver.inbound.frames.recv()).await, Some(frame(7, 1)));
+    }
+
+    cuts.send_replace(1);
+    assert!(matches!(within(lost.recv()).await, Some(Input::PeerMessageFailed(THERE))));
+    assert!(uses(&metrics, "tcp"), "the link was given up");
+    links.send(THERE, frame(7, 2));
+    assert_eq!(within(receiver.inbound.frames.recv()).await, Some(frame(7, 2)));
 }
 
 #[tokio::test]

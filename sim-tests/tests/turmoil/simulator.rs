@@ -101,9 +101,9 @@ impl Scheduler for Cluster {
         self.simulation.0.partition_oneway(name(from), name(to));
     }
 
-    /// turmoil's TCP repeats no lost segment. So only a ping ends a broken connection: after 2 s, with a timeout of 3 s.
+    /// turmoil's TCP repeats no lost segment, so a cut breaks its connections. A link opens a new one every 400 ms.
     fn reconnect_ms(&self) -> u64 {
-        5_000
+        2_000
     }
 
     fn heal(&mut self) {

@@ -217,6 +217,17 @@ fn a_weaker_table_lock_does_not_end_a_stronger_one() {
 }
 
 #[test]
+fn a_table_lock_that_was_rolled_back_does_not_strengthen_the_next_one() {
+    let (mut world, one, two, _) = world();
+    let locks = "begin; savepoint s; lock t; rollback to s; lock t in share mode";
+    assert!(!world.query(&one, locks).contains("ERROR"));
+    assert_eq!(world.query(&two, "select count(*) from t"), "2\nSELECT 1\n");
+    send_waiting(&mut world, &two, "delete from t");
+    world.query(&one, "commit");
+    assert_eq!(new_replies(&mut world, &two), "DELETE 2\n");
+}
+
+#[test]
 fn nowait_and_skip_locked_of_a_weaker_clause_apply() {
     let (mut world, one, two, _) = world();
     world.query(&one, "begin; select from t where a = 1 for update");

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::knob;
-use crate::replica::request::{LockToken, RefreshSpan};
+use crate::replica::request::{LockToken, RefreshSpan, TableUse};
 use shardforge_base::id::{ShardId, TableId};
 use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
@@ -215,6 +215,8 @@ pub(super) struct LockedTables {
     /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
     pub(super) reads: Reads,
     pub(super) definitions: Option<Box<DefinitionLock>>,
+    /// The weakest use that each lock excludes, in the order of the locks. A later entry of a table is stronger.
+    pub(super) exclusions: Vec<(TableId, TableUse)>,
 }
 
 /// The lock that a transaction takes before its first schema change.
@@ -232,6 +234,17 @@ pub(super) struct DefinitionLock {
 impl LockedTables {
     pub(super) fn count(&self) -> usize {
         self.tables.len()
+    }
+
+    /// Records a lock that excludes `from` and stronger uses. Returns the weakest use that any lock of the table excludes.
+    pub(super) fn exclude(&mut self, table: TableId, from: TableUse) -> TableUse {
+        match self.exclusions.iter().rfind(|(locked, _)| *locked == table) {
+            Some(&(_, earlier)) if earlier <= from => earlier,
+            _ => {
+                self.exclusions.push((table, from));
+                from
+            }
+        }
     }
 
     /// Keeps the reads of the locked tables. Call it before the read set is cleared.

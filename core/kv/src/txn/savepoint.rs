@@ -31,6 +31,8 @@ struct Start {
     last_locks: LastLocks,
     /// The number of locked tables.
     locked_tables: usize,
+    /// The length of `LockedTables::exclusions`.
+    exclusions: usize,
     /// The length of [`Savepoints::replaced`].
     replaced: usize,
     /// The last batch of spilled writes that were made before the savepoint.
@@ -125,6 +127,7 @@ impl Transaction {
             lock_requests: savepoints.lock_requests,
             last_locks: savepoints.last_locks.clone(),
             locked_tables: locked_tables.count(),
+            exclusions: locked_tables.exclusions.len(),
             replaced: savepoints.replaced.len(),
             last_batch: spill.last,
             journal: journal.clone(),
@@ -193,6 +196,7 @@ impl Transaction {
             };
             // The tokens of a shard ascend. So a lock with a token above `last` was taken after the savepoint.
             locked_tables.truncate(start.locked_tables);
+            locked_tables.exclusions.truncate(start.exclusions);
             locked_tables.definitions.take_if(|lock| last(&SYSTEM_SHARD) < lock.token);
             locked.retain(|_, lock| lock.token <= last(&lock.shard));
             locked.extend(savepoints.replaced.drain(start.replaced..).rev());

@@ -210,6 +210,8 @@ impl Transaction {
             LockWait::No => clock.now().mono,
         };
         self.queue_for(table_lock_key(table), LockMode::Exclusive, wait).await?;
+        // A node keeps one lock of a table, so it gets the strongest one that the transaction holds.
+        let from = self.state.borrow_mut().locked_tables.exclude(table, from);
         self.await_users(table, from, until).await?;
         self.await_prepared(table, wait).await
     }

@@ -162,9 +162,6 @@ impl TableUses {
 
     /// A table stays closed until its next use, which a dropped one never has. So the oldest one is evicted.
     fn add_closed(&self, table: TableId, by: TxnId, from: TableUse) {
-        // A weaker lock of the same transaction does not end a stronger one.
-        let earlier = self.closed.borrow().get(&table).copied().filter(|closed| closed.by == by);
-        let from = earlier.map_or(from, |closed| closed.from.min(from));
         self.open(table);
         let mut closed = self.closed.borrow_mut();
         let mut order = self.closing_order.borrow_mut();

@@ -194,6 +194,8 @@ pub enum PeerMessage {
         /// The newest incarnation of which a frame has arrived.
         incarnation: Incarnation,
     },
+    /// The answer to `CopyWanted` of a replica that cannot read its own store.
+    CopyRefused(CopyPosition),
 }
 
 impl PeerMessage {

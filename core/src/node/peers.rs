@@ -178,7 +178,8 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
             }
         }
         PeerMessage::CopyWanted(at) => repair::wanted(shared, from, at),
-        PeerMessage::CopyChunk(at, chunk) => repair::received(shared, at, *chunk),
+        PeerMessage::CopyChunk(at, chunk) => repair::received(shared, at, Some(*chunk)),
+        PeerMessage::CopyRefused(at) => repair::received(shared, at, None),
         PeerMessage::Raft(shard, message) if message.has_data() && is_full(shared, shard) => {}
         PeerMessage::Beat(report) => handle_beat(shared, from, incarnation, report),
         PeerMessage::Founded(id) => {

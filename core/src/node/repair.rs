@@ -51,7 +51,7 @@ pub type CopyChunk = (SnapshotMeta, Option<Bytes>);
 #[derive(Default)]
 pub(super) struct Repairs {
     wanted: RefCell<BTreeMap<(NodeId, ShardId), watch::Sender<CopyPosition>>>,
-    awaited: RefCell<BTreeMap<CopyPosition, oneshot::Sender<CopyChunk>>>,
+    awaited: RefCell<BTreeMap<CopyPosition, oneshot::Sender<Option<CopyChunk>>>>,
 }
 
 /// Handles a request for a chunk.
@@ -73,38 +73,41 @@ pub(super) fn wanted(shared: &Rc<Shared>, from: NodeId, at: CopyPosition) {
 }
 
 /// Sends a snapshot of the local store in chunks, each on request. `requests` holds the newest position that `to` has requested.
-/// Ends when the requests stop or the snapshot cannot be read. The result is always `None`, and exists only for `?`.
+/// Refuses the requests if the snapshot cannot be read, and ends when they stop. The result is always `None`, and exists only for `?`.
 async fn send_copy(
     shared: Rc<Shared>,
     to: NodeId,
     mut at: CopyPosition,
     mut requests: watch::Receiver<CopyPosition>,
 ) -> Option<()> {
-    let opening = async {
-        let host = shared.host(at.shard).filter(|host| !host.group.is_installing())?;
-        let mut open = host.machine.open_snapshot().await.ok()?;
-        let chunk = open.source.next_chunk().await.ok()?;
-        Some((open, chunk))
-    };
-    let Some((mut open, mut chunk)) = opening.await else {
-        // No chunk was sent, so a repeated request may begin with another snapshot. The store may be repaired by then.
-        let mut wanted = shared.recovery.repairs.wanted.borrow_mut();
-        wanted.retain(|(node, _), last| *node != to || *last.borrow() != at);
-        return None;
+    let mut snapshot = match shared.host(at.shard).filter(|host| !host.group.is_installing()) {
+        Some(host) => host.machine.open_snapshot().await.ok(),
+        None => None,
     };
     loop {
-        let message = PeerMessage::CopyChunk(at, Box::new((open.meta.clone(), chunk)));
+        let chunk = match &mut snapshot {
+            Some(open) => {
+                open.source.next_chunk().await.ok().map(|bytes| (open.meta.clone(), bytes))
+            }
+            None => None,
+        };
+        let message = match chunk {
+            Some(chunk) => PeerMessage::CopyChunk(at, Box::new(chunk)),
+            None => {
+                snapshot = None;
+                PeerMessage::CopyRefused(at)
+            }
+        };
         while *requests.borrow_and_update() == at {
             shared.send(to, &message);
             shared.step.timeout(knob::repair_wait_max(), requests.changed()).await.ok()?.ok()?;
         }
         at.number += 1;
-        chunk = open.source.next_chunk().await.ok()?;
     }
 }
 
-/// Handles a chunk.
-pub(super) fn received(shared: &Shared, at: CopyPosition, chunk: CopyChunk) {
+/// Handles the answer to a request for a chunk. `None` is a refusal.
+pub(super) fn received(shared: &Shared, at: CopyPosition, chunk: Option<CopyChunk>) {
     if let Some(waiter) = shared.recovery.repairs.awaited.borrow_mut().remove(&at) {
         let _ = waiter.send(chunk);
     }
@@ -143,13 +146,8 @@ fn require(holds: bool, otherwise: &str) -> Result<(), SnapshotError> {
     if holds { Ok(()) } else { Err(SnapshotError(otherwise.to_owned())) }
 }
 
-fn reports_damage(shared: &Shared, peer: NodeId, shard: ShardId) -> bool {
-    let health = shared.recovery.health.borrow();
-    health.replicas(shard).any(|(node, replica)| node == peer && replica.is_damaged)
-}
-
 /// Requests one chunk from `source` until it arrives. Fails after a number of requests that grows with earlier timeouts,
-/// or if the source reports damage instead.
+/// or if the source refuses it.
 async fn fetch(
     shared: &Shared,
     host: &ShardHost,
@@ -162,12 +160,10 @@ async fn fetch(
         awaited.borrow_mut().insert(at, sender);
         shared.send(source, &PeerMessage::CopyWanted(at));
         if let Ok(Ok(chunk)) = shared.step.timeout(knob::repair_ask_again(), chunk).await {
-            return Ok(chunk);
+            return chunk.ok_or_else(|| SnapshotError("the node cannot read its store".to_owned()));
         }
-        awaited.borrow_mut().remove(&at);
-        // Two replicas that are damaged at the same time can choose each other.
-        require(!reports_damage(shared, source, at.shard), "its store is damaged too")?;
     }
+    awaited.borrow_mut().remove(&at);
     host.repair_timeouts.update(|count| count.saturating_add(1));
     Err(SnapshotError("the node does not send it".to_owned()))
 }

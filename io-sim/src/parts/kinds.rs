@@ -81,7 +81,9 @@ impl PeerMessageKind {
             | PeerMessage::SessionsKnown { .. }
             | PeerMessage::AddressWanted { .. }
             | PeerMessage::AddressKnown(..) => Self::Status,
-            PeerMessage::CopyWanted(..) | PeerMessage::CopyChunk(..) => Self::Copy,
+            PeerMessage::CopyWanted(..)
+            | PeerMessage::CopyChunk(..)
+            | PeerMessage::CopyRefused(..) => Self::Copy,
             PeerMessage::Topology(..) => Self::Topology,
             PeerMessage::CreateReplica(..) | PeerMessage::RemoveReplica(..) => Self::Order,
             PeerMessage::Locks(..) => Self::Locks,

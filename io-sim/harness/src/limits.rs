@@ -25,6 +25,10 @@ const SHARES: [f64; 4] = [0.05, 0.15, 0.3, 0.6];
 const LARGE_DATA_DIVISOR: u32 = 16;
 /// The times after which a shard gives up a coordinator. Those below the interval of its reports are faults.
 const PATIENCES: [&str; 2] = ["lock_keep", "outcome_report_timeout"];
+/// The size of the largest commit that creates a schema.
+const SCHEMA_BYTES: u32 = 40_000;
+/// The time for those parts of a commit that are sent together, without faults.
+const COMMIT_WAVE_MS: u32 = 5;
 /// A wait for space in the log that a commit with parts of 100 bytes survives.
 const SHORT_POLL_MS: u32 = 20;
 /// Unless these limits are low, the outcome of a commit rarely stays unknown, and a frozen shard rarely thaws. This share of
@@ -116,12 +120,9 @@ impl DrawnLimits {
     pub(crate) fn calm(mut self) -> Self {
         self.0.retain(|name, _| !PATIENCES.contains(name));
         // The commit of a schema has hundreds of small parts. Few at a time, they outlast a low timeout in each attempt.
-        if ["commit_piece_bytes", "commit_parts_at_once"]
-            .iter()
-            .all(|name| self.0.contains_key(name))
-        {
-            self.0.remove("commit_timeout");
-        }
+        let wave_bytes = self.lowest("commit_piece_bytes") * self.lowest("commit_parts_at_once");
+        let schema_ms = SCHEMA_BYTES / wave_bytes * COMMIT_WAVE_MS;
+        self.0.entry("commit_timeout").and_modify(|all| *all = all.map(|ms| ms.max(schema_ms)));
         let longest = Self::default().lowest("lock_renew_every");
         self.0.entry("lock_renew_every").and_modify(|all| *all = all.map(|ms| ms.min(longest)));
         self

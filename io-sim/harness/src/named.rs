@@ -200,18 +200,19 @@ impl Named {
             return missed(format!("no node took a write for {} ms", gap.as_millis()));
         }
 
-        // Clients must have received each expected error, and in time.
+        // The scenario's clients must have received each expected error. Neither they nor the probe may wait longer for it.
         for (state, ms) in &self.errors {
-            if seen
-                .errors
-                .get(state)
-                .is_none_or(|(_, longest, _)| Duration::from_millis(*ms) < *longest)
+            let demand = format!("clients must receive {state} within {ms} ms");
+            if !seen.errors.contains_key(state) {
+                return missed(format!("{demand}, but none has"));
+            }
+            for (_, longest, _) in
+                [seen, probe].iter().filter_map(|clients| clients.errors.get(state))
             {
-                let got =
-                    seen.errors.get(state).map_or("none has".to_owned(), |(_, longest, _)| {
-                        format!("one has waited {} ms", longest.as_millis())
-                    });
-                return missed(format!("clients must receive {state} within {ms} ms, but {got}"));
+                if Duration::from_millis(*ms) < *longest {
+                    let waited_ms = longest.as_millis();
+                    return missed(format!("{demand}, but one has waited {waited_ms} ms"));
+                }
             }
         }
 

@@ -76,6 +76,9 @@ struct Group {
     purged: Option<LogPosition>,
     committed: Option<LogPosition>,
     suspicion: Option<Suspicion>,
+    /// The entry of a `Trusted` record, if the replay has not reached it and has found no damage since. Its segment may have
+    /// been deleted. A later record then purges or repeats it.
+    unconfirmed: Option<LogPosition>,
     /// Whether a vote of this group may have been in a broken record.
     vote_in_doubt: bool,
 }
@@ -206,6 +209,7 @@ impl Replay {
             LogRecord::Entry(entry) => {
                 let index = entry.position.index;
                 group.remove_replaced(entry.position);
+                group.confirm_if(|last| last == entry.position);
                 group.lost.remove(&index);
                 // A hole is a place in the log with unreadable records. `contiguous` compares the counts to find one between entries.
                 // An entry that is written again keeps its count, because a mere copy does not show that it is still valid.
@@ -218,7 +222,10 @@ impl Replay {
                 // After a recovery from damage, Raft continues the log at `from`. `contiguous` must accept a new term there.
                 group.matched.extend(group.is_recovered.then_some((from, group.holes)));
             }
-            LogRecord::Purge { up_to } => group.purge(up_to),
+            LogRecord::Purge { up_to } => {
+                group.purge(up_to);
+                group.confirm_if(|last| last.index <= up_to.index);
+            }
             LogRecord::Committed(at) => group.committed = Some(at),
             LogRecord::Vote(bytes) => {
                 group.vote_in_doubt = false;
@@ -234,13 +241,10 @@ impl Replay {
             // Earlier records may have been damaged after this one was written. If they held the last entries, no gap shows it.
             LogRecord::Trusted { last: Some(last) } if checks_end && group.last() != Some(last) => {
                 group.suspect(true, Some(last.index));
+                let is_short = group.last().is_none_or(|known| known.index < last.index);
+                group.unconfirmed = is_short.then_some(last);
             }
-            LogRecord::Trusted { last } => {
-                // The log ended with this entry after all holes so far, so none of them has replaced it.
-                group.matched.extend(last.map(|last| (last.index.saturating_add(1), group.holes)));
-                group.suspicion = None;
-                group.vote_in_doubt = false;
-            }
+            LogRecord::Trusted { last } => group.confirm(last),
             LogRecord::NodeMeta { .. } | LogRecord::GroupRemoved => {}
         }
     }
@@ -248,6 +252,9 @@ impl Replay {
     /// Handles a durable record whose payload is damaged, but whose group and kind are readable. `has_votes` is as in `blind_damage`.
     fn spoiled(&mut self, id: ShardId, fields: RecordFields, has_votes: bool) {
         self.damage_found = true;
+        if let Some(group) = self.groups.get_mut(&id) {
+            group.unconfirmed = None;
+        }
         match fields.kind {
             KIND_ENTRY => {
                 let group = self.group(id);
@@ -323,6 +330,22 @@ impl Group {
         let s = self.suspicion.get_or_insert_default();
         s.damaged |= damaged;
         s.lost_to = s.lost_to.max(lost_to);
+        self.unconfirmed = None;
+    }
+
+    /// Applies a valid `Trusted` record. The log ended with `last` after all holes so far, so none of them has replaced it.
+    fn confirm(&mut self, last: Option<LogPosition>) {
+        self.matched.extend(last.map(|last| (last.index.saturating_add(1), self.holes)));
+        self.suspicion = None;
+        self.unconfirmed = None;
+        self.vote_in_doubt = false;
+    }
+
+    /// Applies the `Trusted` record whose entry was missing, if `is_present` holds for that entry now.
+    fn confirm_if(&mut self, is_present: impl FnOnce(LogPosition) -> bool) {
+        if let Some(last) = self.unconfirmed.filter(|last| is_present(*last)) {
+            self.confirm(Some(last));
+        }
     }
 
     /// The position of the highest entry, or else of the last purged one.
@@ -445,6 +468,27 @@ mod tests {
         let group = after_hole(&[trusted(1), entry(3, 3)]);
         assert_eq!((group.entries.len(), group.trust), (4, Trust::Whole));
         assert_eq!(terms_after_hole(&[trusted(2), entry(3, 3)]), [1, 1, 1]);
+    }
+
+    #[test]
+    fn a_trusted_entry_of_a_deleted_segment_counts_when_it_is_repeated_or_purged() {
+        let last = LogPosition { term: 1, index: 4 };
+        let trust = |later: &[LogRecord]| {
+            after_hole(&[&[LogRecord::Trusted { last: Some(last) }], later].concat()).trust
+        };
+        assert_eq!(trust(&[entry(1, 5), entry(1, 3), entry(1, 4)]), Trust::Whole);
+        assert_eq!(trust(&[LogRecord::Purge { up_to: last }]), Trust::Whole);
+
+        let suspect = LogRecord::Suspect { damaged: true, vote_lost: false, lost_to: None };
+        for later in [
+            &[entry(1, 3)][..],
+            &[entry(1, 4)],
+            &[entry(1, 3), entry(2, 4)],
+            &[LogRecord::Purge { up_to: LogPosition { index: 3, ..last } }],
+            &[suspect, entry(1, 3), entry(1, 4)],
+        ] {
+            assert_ne!(trust(later), Trust::Whole, "{later:?}");
+        }
     }
 
     #[test]

@@ -250,8 +250,10 @@ impl Backup {
                     manifest.time()
                 )
             });
-            next = since(target.newest(&["full", "incremental"], Timestamp::MAX).await?.as_ref())
-                .await?;
+            // An earlier base would give segments that overlap the stored ones, whose changes the cluster may have lost.
+            let base = target.newest(&["full", "incremental"], Timestamp::MAX).await?;
+            let base = base.filter(|base| last.as_ref().is_none_or(|last| last.at() < base.at()));
+            next = since(base.as_ref()).await?;
         }
         let stored = match next {
             Some(segment)

@@ -74,6 +74,13 @@ impl Manifest {
         ClockHistory::from_text(self.clocks.as_deref()?)
     }
 
+    /// Whether its cluster has passed through the state of an earlier backup. A cluster from an old copy of its disks has not.
+    pub fn descends_from(&self, earlier: &Self) -> bool {
+        let contains =
+            |history: ClockHistory| history.contains(earlier.at(), earlier.history().as_ref());
+        self.cluster == earlier.cluster && self.history().is_some_and(contains)
+    }
+
     /// Returns the time of the clocks at a timestamp up to its state, or else the timestamp's physical part.
     pub fn time_of(&self, at: Timestamp) -> jiff::Timestamp {
         date_of(self.history().and_then(|history| history.clock_ms(at)).unwrap_or(at.unix_ms()))

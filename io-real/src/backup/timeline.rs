@@ -76,8 +76,7 @@ impl Target {
         {
             match next {
                 Ok(Some(segment))
-                    if segment.after <= Some(chain[0].at())
-                        && segment.cluster == chain[0].cluster =>
+                    if segment.after <= Some(chain[0].at()) && segment.descends_from(&chain[0]) =>
                 {
                     problem = None;
                     chain.push_front(segment);

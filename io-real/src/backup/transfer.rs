@@ -76,6 +76,14 @@ pub async fn changes(
     base: &Manifest,
 ) -> Fallible<Option<Manifest>> {
     let begun = begin(client, target, kind, Some(base)).await?;
+    if !begun.descends_from(base) {
+        client.batch_execute("ROLLBACK").await?;
+        eprintln!(
+            "shardforge: the cluster has no record of the state of {}: it may have started from an older copy of its disks",
+            base.folder
+        );
+        return Ok(None);
+    }
     let after = Some(base.at());
     let mut output =
         Output::new(target, Manifest { after, format: begun.format | HAS_CHANGES, ..begun });

@@ -98,6 +98,19 @@ impl ClockHistory {
         counted.into_iter().chain(later.map(|period| period.uptime_ms)).min().unwrap_or(0)
     }
 
+    /// Whether this cluster has passed through the state at `at`. `then` is the history that was read with that state.
+    ///
+    /// It has not if it was started from an older copy of its disks. It has skipped `at` then, or reached it in another period.
+    /// The result is also `false` if `at` precedes all periods.
+    pub fn contains(&self, at: Timestamp, then: Option<&Self>) -> bool {
+        let (Some(period), next) = self.split(at) else { return false };
+        let uptime_ms = period.uptime_ms + (at.unix_ms() - period.physical_ms);
+        let (known_period, known_next) = then.map_or((None, None), |then| then.split(at));
+        // A stale read after a jump can have a timestamp within that jump.
+        let is_skipped = next != known_next && next.is_some_and(|next| next.uptime_ms < uptime_ms);
+        !is_skipped && known_period.is_none_or(|known| known == period)
+    }
+
     /// Returns the period of a timestamp and the next one.
     fn split(&self, at: Timestamp) -> (Option<&ClockPeriod>, Option<&ClockPeriod>) {
         let count = self.0.partition_point(|period| period.physical_ms <= at.unix_ms());
@@ -259,6 +272,28 @@ mod tests {
             [5, 30, 61].map(|age| history.expired_at(at(9_010), Duration::from_secs(age)));
         assert_eq!(expired, [at(9_005), at(130), Timestamp::ZERO]);
         assert_eq!(history.uptime_ms(at(5_000)), 50_000);
+    }
+
+    #[test]
+    fn a_cluster_from_an_older_copy_lacks_the_later_states() {
+        let then = history("100,0,100");
+        for (periods, second, expected) in [
+            ("100,0,100", 150, true),
+            ("100,0,100 300,60,300", 150, true),
+            // The copy is from second 120, and starts at second 300.
+            ("100,0,100 300,20,300", 150, false),
+            ("100,0,100 300,20,300", 120, true),
+            // It continues with its memory, and its clock is corrected.
+            ("100,0,100 121,21,300", 150, false),
+            ("300,60,300", 150, false),
+        ] {
+            let contains = history(periods).contains(at(second), Some(&then));
+            assert_eq!(contains, expected, "{second} in {periods}");
+        }
+        let restarted = history("100,0,100 300,20,300");
+        assert!(
+            restarted.contains(at(298), Some(&restarted)) && !restarted.contains(at(298), None)
+        );
     }
 
     #[test]

@@ -72,3 +72,26 @@ fn an_old_disk_elects_no_leader_and_the_last_copy_of_rows_is_kept() {
     wait_serving(one.start());
     assert_eq!(one.psql(totals), "30|29");
 }
+
+#[test]
+fn a_backup_does_not_continue_the_rows_that_an_old_disk_has_lost() {
+    let mut cluster = insecure(1, "");
+    let [node] = cluster.split();
+    let backup =
+        |node: &Node, kind| node.run(&format!("backup {kind} target --url {}", node.url()));
+    node.psql("create table t (id int primary key, code int unique)");
+    copy_directory(node);
+    node.psql("insert into t values (1, 7)");
+    sleep_ms(1000);
+    backup(node, "full").exits(0);
+
+    sleep_ms(1000);
+    start_from_copy(node);
+    wait_serving(node);
+    node.psql("insert into t values (2, 7)");
+    backup(node, "incremental").exits(0).assert_has("an older copy of its disks");
+
+    let restored = insecure(1, "");
+    node.run(&format!("restore target --url {}", restored.nodes[0].url())).exits(0);
+    assert_eq!(restored.nodes[0].psql("table t"), "2|7");
+}

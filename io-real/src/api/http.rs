@@ -1,16 +1,15 @@
 //! The routes of the HTTP API.
 
-use std::convert::Infallible;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, get, on};
+use axum::{BoxError, Router};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::{Message, Name};
@@ -27,6 +26,7 @@ use shardforge_proto::api::result::{result_set, result_sets, stream_item};
 use shardforge_proto::api::{cluster, footprint, neon, openapi, schema, status};
 use shardforge_proto::bulk::{self, ARROW_STREAM};
 use shardforge_proto::v1;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::gateway::Caller;
@@ -36,6 +36,8 @@ use super::{console, cookie, history};
 
 /// Only a larger response is compressed.
 const PLAIN_BYTES_MAX: usize = 1_024;
+/// The thread of the API encodes an item of a stream up to this size.
+const SMALL_ITEM_BYTES_MAX: usize = 1 << 20;
 const NEON_PATH: &str = "/sql";
 const QUERY_PATH: &str = "/v1/query";
 pub(super) const LOAD_PATH: &str = "/v1/load";
@@ -212,10 +214,8 @@ impl Exchange {
             Some(ApiEvent::Answer(Err(error))) => return Err(error.into()),
             first => first,
         };
-        let encode = move |event| {
-            Ok::<_, Infallible>(encoding.encode(&stream_item(event, encoding.style()), true))
-        };
-        let body = Body::from_stream(stream::iter(first).chain(events).map(encode));
+        let encode = move |event| encode_item(encoding, stream_item(event, encoding.style()));
+        let body = Body::from_stream(stream::iter(first).chain(events).then(encode));
         Ok(([("content-type", encoding.media_type(true))], body).into_response())
     }
 
@@ -224,6 +224,23 @@ impl Exchange {
         self.caller.call(checked).await?;
         self.reply(&v1::CommitResponse {})
     }
+}
+
+/// Encodes an item of a stream. JSON can make a row six times as long, so another thread encodes the large items, one at a time.
+async fn encode_item(
+    encoding: Encoding,
+    item: v1::StreamQueryResponse,
+) -> Result<Vec<u8>, BoxError> {
+    static TURN: Semaphore = Semaphore::const_new(1);
+    if item.encoded_len() <= SMALL_ITEM_BYTES_MAX {
+        return Ok(encoding.encode(&item, true));
+    }
+    let turn = TURN.acquire().await?;
+    let encode = move || {
+        let _turn = turn;
+        encoding.encode(&item, true)
+    };
+    Ok(tokio::task::spawn_blocking(encode).await?)
 }
 
 fn route<F: Future<Output = Answer> + Send + 'static>(

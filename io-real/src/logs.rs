@@ -12,8 +12,8 @@ use crate::telemetry::files::EventWriter;
 
 /// Log levels of libraries. openraft warns about each message that an unreachable node does not answer: forty lines a
 /// second. It logs an error for a call to a replica that was just removed. sqlparser logs literals. rustls and quinn warn about
-/// each wrong handshake.
-const QUIET: &str = "sqlparser=off,openraft=error,openraft::raft::raft_inner=off,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,rustls=error,quinn_proto=error";
+/// each wrong handshake, and h2 about each connection that resets too many streams.
+const QUIET: &str = "sqlparser=off,openraft=error,openraft::raft::raft_inner=off,h2=error,hyper=error,hyper_util=error,tonic=error,tower=error,rustls=error,quinn_proto=error";
 
 /// Starts logging. Later calls have no effect.
 ///

@@ -210,20 +210,19 @@ fn of_transaction(line: RowBuilder, holder: Option<&SessionView>) -> RowBuilder 
 }
 
 /// Returns the running builds of the current database. Only the node of a build has the number of its rows.
-pub(crate) fn index_builds(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn index_builds(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let context = source.context;
-    let mut rows = Vec::new();
-    for table in source.catalog.present().tables(source.database) {
-        for (index, build) in
-            table.indexes.iter().filter_map(|index| Some((index.oid, index.options.build?)))
-        {
+    source.catalog.present().tables(source.database).flat_map(move |table| {
+        let builds =
+            table.indexes.iter().filter_map(|index| Some((index.oid, index.options.build?)));
+        builds.filter_map(move |(index, build)| {
             let phase = match build.phase {
-                _ if build.attempts.is_abandoned => continue,
+                _ if build.attempts.is_abandoned => return None,
                 BuildPhase::DeleteOnly => "waiting for writers before build",
                 BuildPhase::WriteOnly => "building index",
                 BuildPhase::Replaced => "waiting for readers before marking dead",
                 BuildPhase::Dropping => "waiting for readers before dropping",
-                BuildPhase::Failed => continue,
+                BuildPhase::Failed => return None,
             };
             let line = RowBuilder::nulls(source.view)
                 .int4("pid", build.session.0 as i32)
@@ -240,17 +239,16 @@ pub(crate) fn index_builds(source: &Source<'_>) -> Vec<Row> {
                         "CREATE INDEX CONCURRENTLY"
                     },
                 );
-            rows.push(with_progress(line, source, table, build.session.0, index).done());
-        }
-    }
-    rows
+            Some(with_progress(line, source, table, build.session.0, index).done())
+        })
+    })
 }
 
 /// Returns the running validations and refreshes of the current database.
-pub(crate) fn table_jobs(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in source.catalog.present().tables(source.database) {
-        for (job, constraint) in table.open_jobs().filter(|(job, _)| !job.attempts.is_abandoned) {
+pub(crate) fn table_jobs(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.catalog.present().tables(source.database).flat_map(move |table| {
+        let jobs = table.open_jobs().filter(|(job, _)| !job.attempts.is_abandoned);
+        jobs.map(move |(job, constraint)| {
             let line = RowBuilder::nulls(source.view)
                 .int4("pid", job.session.0 as i32)
                 .oid("relid", table.oid)
@@ -259,10 +257,9 @@ pub(crate) fn table_jobs(source: &Source<'_>) -> Vec<Row> {
                     constraint.map_or("REFRESH MATERIALIZED VIEW", |_| "VALIDATE CONSTRAINT"),
                 )
                 .text("name", constraint.unwrap_or(&table.name));
-            rows.push(with_progress(line, source, table, job.session.0, job.object).done());
-        }
-    }
-    rows
+            with_progress(line, source, table, job.session.0, job.object).done()
+        })
+    })
 }
 
 /// Adds the rows that a session of this node has done for an object, if the role may see them.

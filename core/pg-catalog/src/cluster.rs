@@ -18,8 +18,8 @@ use shardforge_value::types::DataType;
 /// PostgreSQL's number for the encoding UTF8.
 pub(crate) const UTF8: i32 = 6;
 
-pub(crate) fn namespaces(source: &Source<'_>) -> Vec<Row> {
-    let line = |schema: Rc<SchemaDescriptor>| {
+pub(crate) fn namespaces(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |schema: Rc<SchemaDescriptor>| {
         source
             .line()
             .oid("oid", schema.oid)
@@ -27,11 +27,11 @@ pub(crate) fn namespaces(source: &Source<'_>) -> Vec<Row> {
             .oid("nspowner", schema.owner)
             .done()
     };
-    source.catalog.schemas(source.database).map(line).collect()
+    source.catalog.schemas(source.database).map(line)
 }
 
-pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
-    let line = |database: &std::rc::Rc<
+pub(crate) fn databases(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |database: &std::rc::Rc<
         shardforge_planner::catalog::descriptor::DatabaseDescriptor,
     >| {
         let icu = database.collation.as_ref().filter(|collation| collation.is_icu);
@@ -50,21 +50,20 @@ pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
             .text("datctype", database.locales[1].as_deref().unwrap_or("C.UTF-8"))
             .done()
     };
-    source.catalog.databases().map(line).collect()
+    source.catalog.databases().map(line)
 }
 
-pub(crate) fn access_methods(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name, kind): (u32, &str, &str)| {
+pub(crate) fn access_methods(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(oid, name, kind): (u32, &str, &str)| {
         source.line().oid("oid", oid).text("amname", name).text("amtype", kind).done()
     };
     [(2, "heap", "t")]
         .into_iter()
         .chain(index_methods(&source.catalog, source.database).map(|(oid, name)| (oid, name, "i")))
         .map(line)
-        .collect()
 }
 
-pub(crate) fn settings(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn settings(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let optional = |text: &str| if text.is_empty() { Datum::Null } else { Datum::text(text) };
     let line = |line: SettingLine| {
         let (min, max) = line.range.unwrap_or_default();
@@ -109,21 +108,30 @@ pub(crate) fn settings(source: &Source<'_>) -> Vec<Row> {
             .set("sourceline", Datum::Null)
             .done()
     };
+    // The rows are collected, because the keys can change during a pause.
     let server = source.context.services.server.borrow();
     let is_superuser = source.context.authority(&source.catalog).is_superuser();
     let keys = server.keys.iter().filter(|_| is_superuser);
-    source.context.settings().all().into_iter().map(line).chain(keys.map(configured)).collect()
+    source
+        .context
+        .settings()
+        .all()
+        .into_iter()
+        .map(line)
+        .chain(keys.map(configured))
+        .collect::<Vec<_>>()
+        .into_iter()
 }
 
-pub(crate) fn tablespaces(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name): (u32, &str)| {
+pub(crate) fn tablespaces(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(oid, name): (u32, &str)| {
         source.line().oid("oid", oid).text("spcname", name).oid("spcowner", SUPERUSER_OID).done()
     };
-    [(1663, "pg_default"), (1664, "pg_global")].into_iter().map(line).collect()
+    [(1663, "pg_default"), (1664, "pg_global")].into_iter().map(line)
 }
 
-pub(crate) fn languages(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name): (u32, &str)| {
+pub(crate) fn languages(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(oid, name): (u32, &str)| {
         source
             .line()
             .oid("oid", oid)
@@ -133,7 +141,7 @@ pub(crate) fn languages(source: &Source<'_>) -> Vec<Row> {
             .bool("lanpltrusted", SQL <= oid)
             .done()
     };
-    [(12, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")].map(line).into()
+    [(12, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")].into_iter().map(line)
 }
 
 /// Returns the OIDs and names of the access methods of indexes in a database.
@@ -156,8 +164,8 @@ const ACCESS_METHODS: [(u32, &str); 6] = [
 ];
 
 /// `pg_db_role_setting`
-pub(crate) fn default_settings(source: &Source<'_>) -> Vec<Row> {
-    let line = |all: &[DefaultSetting]| {
+pub(crate) fn default_settings(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |all: &[&DefaultSetting]| {
         let values =
             all.iter().map(|setting| Datum::text(&format!("{}={}", setting.name, setting.value)));
         source
@@ -170,6 +178,13 @@ pub(crate) fn default_settings(source: &Source<'_>) -> Vec<Row> {
     let is_shown = |setting: &&DefaultSetting| {
         !setting.is_of_system() && setting.role != DefaultSetting::CLUSTER
     };
-    let settings: Vec<_> = source.catalog.settings.values().filter(is_shown).cloned().collect();
-    settings.chunk_by(|a, b| (a.role, a.database) == (b.role, b.database)).map(line).collect()
+    let mut settings = source.catalog.settings.values().filter(is_shown).peekable();
+    std::iter::from_fn(move || {
+        let first = settings.next()?;
+        let is_alike =
+            |next: &&DefaultSetting| (next.role, next.database) == (first.role, first.database);
+        let mut all = vec![first];
+        all.extend(std::iter::from_fn(|| settings.next_if(is_alike)));
+        Some(line(&all))
+    })
 }

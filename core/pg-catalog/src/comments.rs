@@ -130,15 +130,16 @@ fn on_public(context: &ExecContext, catalog: &Catalog) -> Option<std::rc::Rc<Com
 }
 
 /// Returns the rows of `pg_description` or `pg_shdescription`.
-pub(crate) fn descriptions(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn descriptions(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let wants_shared = source.view.name == "pg_shdescription";
     let public = on_public(source.context, &source.catalog);
     let comments = source
         .catalog
         .comments()
         .filter(|comment| comment.object != CommentDescriptor::PUBLIC)
-        .chain(&public);
-    let line = |comment: &std::rc::Rc<CommentDescriptor>| {
+        .cloned()
+        .chain(public);
+    let line = move |comment: std::rc::Rc<CommentDescriptor>| {
         let line = source
             .line()
             .oid("objoid", comment.object)
@@ -155,17 +156,17 @@ pub(crate) fn descriptions(source: &Source<'_>) -> Vec<Row> {
     let catalog = &*source.catalog;
     let database = source.database;
     let objects = DatabaseObjects { catalog, database, listed: OnceCell::new() };
-    let is_wanted = |comment: &&std::rc::Rc<CommentDescriptor>| {
+    let is_wanted = move |comment: &std::rc::Rc<CommentDescriptor>| {
         SHARED.contains(&comment.class) == wants_shared
             && (comment.class == large_object::CLASS || source.wants("objoid", comment.object))
             && objects.have(comment)
     };
-    comments.filter(is_wanted).map(line).collect()
+    comments.filter(is_wanted).map(line)
 }
 
 /// Returns the rows of `pg_extension`.
-pub(crate) fn extensions(source: &Source<'_>) -> Vec<Row> {
-    let line = |oid: u32, name: &str, schema: &str| {
+pub(crate) fn extensions(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |oid: u32, name: &str, schema: &str| {
         let version = EXTENSIONS.iter().find(|(known, ..)| *known == name);
         source
             .line()
@@ -177,19 +178,19 @@ pub(crate) fn extensions(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let created = source.catalog.extensions(source.database);
-    let created = created.map(|known| line(known.oid, &known.name, &known.schema));
-    [line(13_542, "plpgsql", "pg_catalog")].into_iter().chain(created).collect()
+    let created = created.map(move |known| line(known.oid, &known.name, &known.schema));
+    [line(13_542, "plpgsql", "pg_catalog")].into_iter().chain(created)
 }
 
 /// Returns the rows of `pg_available_extensions`.
-pub(crate) fn available_extensions(source: &Source<'_>) -> Vec<Row> {
-    let is_created = |name: &str| {
+pub(crate) fn available_extensions(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let is_created = move |name: &str| {
         name == "plpgsql" || source.catalog.extensions(source.database).any(|e| e.name == name)
     };
-    let line = |(name, version, comment): &(&str, &str, &str)| {
+    let line = move |(name, version, comment): &(&str, &str, &str)| {
         let line = source.line().text("name", name).text("default_version", version);
         let line = line.text("comment", comment);
         if is_created(name) { line.text("installed_version", version).done() } else { line.done() }
     };
-    EXTENSIONS.iter().map(line).collect()
+    EXTENSIONS.iter().map(line)
 }

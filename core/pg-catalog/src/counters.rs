@@ -28,9 +28,9 @@ fn counted<const N: usize>(line: RowBuilder, counts: [(&str, u64); N]) -> RowBui
     counts.into_iter().fold(line, |line, (name, count)| line.int8(name, count.cast_signed()))
 }
 
-pub(crate) fn tables(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn tables(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let known = &source.context.services.common.statistics;
-    let line = |table: &Rc<TableDescriptor>| {
+    let line = move |table: &Rc<TableDescriptor>| {
         let mut line = named(source, table);
 
         if !table.indexes.is_empty() {
@@ -57,12 +57,12 @@ pub(crate) fn tables(source: &Source<'_>) -> Vec<Row> {
             .set("last_autoanalyze", moment(changes.automatic.1))
             .done()
     };
-    source.catalog.tables(source.database).map(line).collect()
+    source.catalog.tables(source.database).map(line)
 }
 
 /// Returns the changes of the current transaction for each table. Scans are not counted by transaction.
-pub(crate) fn transaction_tables(source: &Source<'_>) -> Vec<Row> {
-    let row = |table: &Rc<TableDescriptor>| {
+pub(crate) fn transaction_tables(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let row = move |table: &Rc<TableDescriptor>| {
         let count = |event| changed_in_transaction(source.context, table.oid, event);
         let counts = [
             ("n_tup_ins", count(RowEvent::Inserted)),
@@ -71,17 +71,17 @@ pub(crate) fn transaction_tables(source: &Source<'_>) -> Vec<Row> {
         ];
         counted(named(source, table), counts).done()
     };
-    source.catalog.tables(source.database).map(row).collect()
+    source.catalog.tables(source.database).map(row)
 }
 
 /// Returns the row for a process that only PostgreSQL has. It has done nothing since the start. Exporters fail on NULL here.
-pub(crate) fn absent_process(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn absent_process(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let started = moment(Some(source.context.services.common.started));
-    vec![source.line().set("stats_reset", started).done()]
+    std::iter::once(source.line().set("stats_reset", started).done())
 }
 
-pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+pub(crate) fn indexes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         let line = named(source, table).oid("indexrelid", index.oid);
         let line = line.text("indexrelname", &index.name);
 
@@ -90,7 +90,7 @@ pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let rows = counters.rows.get();
         counted(line, [("idx_scan", scans), ("idx_tup_read", rows), ("idx_tup_fetch", rows)]).done()
     };
-    each_index(source).map(line).collect()
+    each_index(source).map(line)
 }
 
 /// Returns the number of scans of a relation. The result for an unknown OID is 0, as in PostgreSQL.

@@ -7,8 +7,8 @@ use shardforge_planner::catalog::operator::OperatorDescriptor;
 use shardforge_planner::catalog::routine_form::{AggregateSteps, RoutineForm};
 use shardforge_value::datum::{Datum, Row};
 
-pub(crate) fn aggregates(source: &Source<'_>) -> Vec<Row> {
-    let rows = source.catalog.routines(source.database).filter_map(|routine| {
+pub(crate) fn aggregates(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let rows = source.catalog.routines(source.database).filter_map(move |routine| {
         let RoutineForm::Aggregate(plain, moving) = &routine.form else { return None };
         let clauses = &plain.clauses;
         let kind = if clauses.is_hypothetical { "h" } else { clauses.direct.map_or("n", |_| "o") };
@@ -23,11 +23,11 @@ pub(crate) fn aggregates(source: &Source<'_>) -> Vec<Row> {
             steps(line, "aggm", "invtransfn", moving_steps)
         }))
     });
-    rows.map(RowBuilder::done).collect()
+    rows.map(RowBuilder::done)
 }
 
-pub(crate) fn casts(source: &Source<'_>) -> Vec<Row> {
-    let rows = source.catalog.all_defined::<CastDescriptor>(source.database).map(|cast| {
+pub(crate) fn casts(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let rows = source.catalog.all_defined::<CastDescriptor>(source.database).map(move |cast| {
         let (method, function) = match cast.method {
             CastMethod::Function(oid) => ("f", oid),
             CastMethod::Binary => ("b", 0),
@@ -42,12 +42,12 @@ pub(crate) fn casts(source: &Source<'_>) -> Vec<Row> {
             .text("castcontext", ["i", "a", "e"][cast.context as usize])
             .text("castmethod", method)
     });
-    rows.map(RowBuilder::done).collect()
+    rows.map(RowBuilder::done)
 }
 
-pub(crate) fn operators(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn operators(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let all = source.catalog.all_defined::<OperatorDescriptor>(source.database);
-    all.map(|operator| operator_row(source, operator).done()).collect()
+    all.map(move |operator| operator_row(source, operator).done())
 }
 
 fn steps(

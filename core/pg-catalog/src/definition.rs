@@ -6,13 +6,14 @@ use std::rc::Rc;
 
 use crate::lineage::WithSystemViews;
 use crate::names::{relation_name, scope, spelling};
+use shardforge_base::{budget, work};
 use shardforge_parser::ast::ObjectName;
 use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::bind::{Definer, printed_body, printed_policy, printed_view};
 use shardforge_planner::bind::{MemberUses, PrintedExpression, StoredKind, printed_expression};
-use shardforge_planner::bind::{body_references, is_generic};
+use shardforge_planner::bind::{body_references, define, is_generic};
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
@@ -25,6 +26,9 @@ use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
+
+/// Units of work for each column that a printed definition can read. The binder and the printer copy the names of all.
+const COLUMN_UNITS: u64 = 4;
 
 /// Returns the CREATE INDEX statement of an index. With `qualified`, the table's name includes its schema.
 pub(crate) fn index(
@@ -139,7 +143,43 @@ fn printed(
 ) -> Option<PrintedExpression> {
     let catalog = context.catalog().ok()?;
     let spelling = spelling(context, &catalog);
+    let columns = match kind {
+        StoredKind::Default(..) | StoredKind::Value(_) => 0,
+        StoredKind::Check(table)
+        | StoredKind::Computed(table, _)
+        | StoredKind::Key(table)
+        | StoredKind::Predicate(table) => table.columns.len(),
+        StoredKind::Trigger(table) => 2 * table.columns.len(),
+    };
+    charge(stored, columns);
     printed_expression(stored, kind, pretty, spelling, Definer::new(&spelling.scope, context))
+}
+
+/// Charges the work for the text of a definition and for the columns in its scope. The binder charges only for its nodes.
+fn charge(stored: &StoredSql, columns: usize) {
+    work::charge(stored.text.len() as u64 + COLUMN_UNITS * columns as u64);
+}
+
+/// Charges the work of binding the query of a view or a policy.
+pub(crate) fn charge_query(view: &ViewDescriptor) {
+    charge(&view.query, view.tables.iter().map(|table| table.columns.len()).sum());
+}
+
+/// Returns a printed expression over a table without its unnecessary parentheses. Returns `None` for any other text.
+///
+/// The text is bound again without its column. So a default with an implicit cast loses its outermost parentheses too.
+pub(crate) fn rebound_pretty(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    text: &str,
+) -> Option<String> {
+    let catalog = context.catalog().ok()?;
+    let names = scope(context, &catalog);
+    let kind = StoredKind::Key(table);
+    work::charge(table.columns.len() as u64);
+    let (stored, _) = budget::bounded(|| define(text, kind, Definer::new(&names, context))).ok()?;
+    printed(context, &stored, kind, false).filter(|plain| plain.text == text)?;
+    printed(context, &stored, kind, true).map(|pretty| pretty.text)
 }
 
 /// Returns the default of a column, a domain or a parameter with a type.
@@ -288,6 +328,7 @@ pub(crate) fn view(
     view: &ViewDescriptor,
     pretty: bool,
 ) -> String {
+    charge_query(view);
     let names = WithSystemViews(scope(context, catalog));
     if let Some(text) =
         printed_view(view, pretty, spelling(context, catalog), Definer::new(&names, context))
@@ -319,6 +360,7 @@ pub(crate) fn policy_condition(
     table: &TableDescriptor,
     view: &ViewDescriptor,
 ) -> String {
+    charge_query(view);
     let names = WithSystemViews(scope(context, catalog));
     if let Some(text) =
         printed_policy(view, spelling(context, catalog), Definer::new(&names, context))
@@ -546,7 +588,7 @@ pub(crate) fn check(
 /// Returns the default of a column, or the expression of a computed column. Returns `None` if it has none.
 pub(crate) fn default(
     context: &ExecContext,
-    table: &TableDescriptor,
+    table: &Rc<TableDescriptor>,
     column: &ColumnDescriptor,
     pretty: bool,
 ) -> Option<String> {
@@ -557,8 +599,7 @@ pub(crate) fn default(
     if !column.is_computed() {
         return Some(value(context, text, &column.ty, pretty));
     }
-    let shared = Rc::new(table.clone());
-    let kind = StoredKind::Computed(&shared, table.ordinal(&column.name)?);
+    let kind = StoredKind::Computed(table, table.ordinal(&column.name)?);
     Some(of_kind(context, table, text, kind, pretty))
 }
 

@@ -26,12 +26,13 @@ struct DependRows<'a> {
     all: BTreeSet<(Side, Side, char)>,
 }
 
-pub(crate) fn dependencies(source: &Source<'_>) -> Vec<Row> {
+pub(crate) async fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let mut rows = DependRows { source, all: BTreeSet::new() };
     for edge in source.catalog.dependencies(source.database) {
         rows.add_edge(&edge);
+        source.context.tick(1).await;
     }
-    rows.add_columns_of_views();
+    rows.add_columns_of_views().await;
     rows.add_built_in_members();
 
     // A query has a row for a whole relation only if it has none for a column of that relation.
@@ -47,7 +48,7 @@ pub(crate) fn dependencies(source: &Source<'_>) -> Vec<Row> {
             line.oid("refclassid", used.0).oid("refobjid", used.1).int4("refobjsubid", used.2);
         line.text("deptype", &kind.to_string()).done()
     };
-    rows.all.iter().filter(is_shown).map(line).collect()
+    source.collect(&mut rows.all.iter().filter(is_shown).map(line)).await
 }
 
 impl DependRows<'_> {
@@ -131,7 +132,7 @@ impl DependRows<'_> {
     }
 
     /// Adds what only a bound query shows: the domains of a view's columns, and the columns of views that a query reads.
-    fn add_columns_of_views(&mut self) {
+    async fn add_columns_of_views(&mut self) {
         let source = self.source;
         for view in source.catalog.views(source.database) {
             if !source.wants("objid", view.oid) {
@@ -145,20 +146,23 @@ impl DependRows<'_> {
                     self.add_edge(&edge);
                 }
             }
+            source.context.tick(view.columns.len()).await;
         }
         for view in source.catalog.queries(source.database) {
-            self.add_read_columns(ObjectAddress::Rule(view.oid), view);
+            self.add_read_columns(ObjectAddress::Rule(view.oid), view).await;
         }
         for access_control in source.catalog.security.access_controls.values() {
             let (database, table, _) = access_control.of;
             for policy in access_control.policies.iter().filter(|_| database == source.database) {
                 let address = ObjectAddress::Part(table, PartKind::Policy, policy.oid);
-                policy.views().for_each(|view| self.add_read_columns(address, view));
+                for view in policy.views() {
+                    self.add_read_columns(address, view).await;
+                }
             }
         }
     }
 
-    fn add_read_columns(&mut self, user: ObjectAddress, view: &ViewDescriptor) {
+    async fn add_read_columns(&mut self, user: ObjectAddress, view: &ViewDescriptor) {
         if !self.source.wants("objid", user.oid()) {
             return;
         }
@@ -168,6 +172,7 @@ impl DependRows<'_> {
                 self.add((user.class(), user.oid(), 0), column, DependencyKind::Normal);
             }
         }
+        self.source.context.tick(1 + view.uses.len()).await;
     }
 
     fn add_built_in_members(&mut self) {
@@ -239,8 +244,8 @@ impl DependRows<'_> {
 }
 
 /// `pg_rewrite`: the rule of each view, which has the view's OID.
-pub(crate) fn rules(source: &Source<'_>) -> Vec<Row> {
-    let line = |view: &ViewDescriptor| {
+pub(crate) fn rules(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |view: &ViewDescriptor| {
         source
             .line()
             .oid("oid", view.oid)
@@ -252,5 +257,5 @@ pub(crate) fn rules(source: &Source<'_>) -> Vec<Row> {
             .bool("is_instead", true)
             .done()
     };
-    source.catalog.queries(source.database).map(line).collect()
+    source.catalog.queries(source.database).map(line)
 }

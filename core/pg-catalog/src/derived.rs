@@ -50,5 +50,5 @@ pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         });
         values.collect()
     };
-    Ok(rows.into_iter().map(complete).collect())
+    Ok(source.collect(&mut rows.into_iter().map(complete)).await)
 }

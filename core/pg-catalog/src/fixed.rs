@@ -188,9 +188,9 @@ pub(crate) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
     forms.into_iter().nth(all.iter().position(|function_oid| *function_oid == function)?)
 }
 
-pub(crate) fn casts(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn casts(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let is_text = |ty| matches!(ty, oid::TEXT | oid::VARCHAR | oid::CITEXT);
-    let line = |(oid, (from, to, context)): (u32, &(u32, u32, CastContext))| {
+    let line = move |(oid, (from, to, context)): (u32, &(u32, u32, CastContext))| {
         let context = match context {
             CastContext::Implicit => "i",
             CastContext::Assignment => "a",
@@ -212,7 +212,7 @@ pub(crate) fn casts(source: &Source<'_>) -> Vec<Row> {
             )
             .done()
     };
-    built_in_casts(super::scope(source.context, &source.catalog)).map(line).collect()
+    built_in_casts(super::scope(source.context, &source.catalog)).map(line)
 }
 
 /// Returns the casts between the built-in types of a database, with their OIDs.
@@ -224,12 +224,12 @@ pub(crate) fn built_in_casts(
 }
 
 /// The built-in aggregates have no functions for their steps. pg_dump needs the row of each one with privileges.
-pub(crate) fn aggregates(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn aggregates(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let scope = super::scope(source.context, &source.catalog);
-    let all = functions::all().iter().filter(|def| {
+    let all = functions::all().iter().filter(move |def| {
         !def.internal && def.aggregate().is_some() && scope.has_built_in(def.oid, None)
     });
-    all.map(|def| {
+    all.map(move |def| {
         let is_ordered = def.name == "mode" || def.name.starts_with("percentile_");
         let (kind, direct, modify) =
             if is_ordered { ("o", def.args.len() - 1, "s") } else { ("n", 0, "r") };
@@ -237,12 +237,11 @@ pub(crate) fn aggregates(source: &Source<'_>) -> Vec<Row> {
         let line = line.text("aggkind", kind).int2("aggnumdirectargs", direct);
         line.text("aggfinalmodify", modify).text("aggmfinalmodify", modify).done()
     })
-    .collect()
 }
 
-pub(crate) fn functions(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn functions(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let scope = CatalogScope { catalog: &source.catalog, database: source.database, path: &[] };
-    let line = |oid: u32, name: &str, args: &[u32], returns: u32| {
+    let line = move |oid: u32, name: &str, args: &[u32], returns: u32| {
         let args = args.iter().map(|oid| Datum::Oid(*oid));
         source
             .line()
@@ -264,10 +263,10 @@ pub(crate) fn functions(source: &Source<'_>) -> Vec<Row> {
     };
 
     // First the registered functions, except the internal ones and those that the database lacks.
-    let listed = functions::all().iter().filter(|def| {
+    let listed = functions::all().iter().filter(move |def| {
         !def.internal && source.wants("oid", def.oid) && scope.has_built_in(def.oid, None)
     });
-    let registered = listed.map(|def| {
+    let registered = listed.map(move |def| {
         let volatility = match def.volatility {
             Volatility::Immutable => "i",
             Volatility::Stable => "s",
@@ -287,16 +286,16 @@ pub(crate) fn functions(source: &Source<'_>) -> Vec<Row> {
     // Then the input and output functions of types that are not registered.
     let of_types = TYPE_FUNCTION_NAMES
         .iter()
-        .filter(|(oid, _)| source.wants("oid", *oid))
+        .filter(move |(oid, _)| source.wants("oid", *oid))
         .filter(|(oid, _)| functions::by_id(functions::FunctionId(*oid)).is_none())
-        .map(|(oid, name)| {
+        .map(move |(oid, name)| {
             let (args, returns) = type_function_types(*oid).unwrap_or_default();
             line(*oid, name, &args, returns)
                 .bool("proisstrict", true)
                 .text("provolatile", "s")
                 .done()
         });
-    registered.chain(of_types).collect()
+    registered.chain(of_types)
 }
 
 #[cfg(test)]

@@ -288,20 +288,7 @@ fn shown_expression(
     let Some(Relation::Table(table)) = catalog.relation_by_oid(oid) else {
         return Ok(text);
     };
-    if let Some(expression) = table
-        .indexes
-        .iter()
-        .flat_map(|index| index.options.stored())
-        .chain(table.checks.iter().map(|check| &check.expr))
-        .find(|expression| definition::over_table(context, table, expression, false) == stored)
-    {
-        return Ok(Datum::text(&definition::over_table(context, table, expression, true)));
-    }
-    let shown = table.columns.iter().find_map(|column| {
-        let plain = definition::default(context, table, column, false)?;
-        (plain == stored).then(|| definition::default(context, table, column, true)).flatten()
-    });
-    Ok(shown.map_or(text, |shown| Datum::text(&shown)))
+    Ok(crate::pretty::expression(context, table, stored).map_or(text, |shown| Datum::text(&shown)))
 }
 
 fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {

@@ -1,7 +1,9 @@
 //! Views of the standard's `information_schema`.
 
+use std::rc::Rc;
+
 use crate::properties::view_is_updatable;
-use crate::relations::{each_sequence, owner};
+use crate::relations::{each_index, each_sequence, owner};
 use crate::row_builder::RowBuilder;
 use crate::rows::Source;
 use crate::{definition, references};
@@ -20,27 +22,27 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
 use shardforge_value::types::precision::TimePrecision;
 
-pub(crate) fn table_constraints(source: &Source<'_>) -> Vec<Row> {
-    [constraints(source), references::table_constraints(source)].concat()
+pub(crate) fn table_constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    constraints(source).chain(references::table_constraints(source))
 }
 
-pub(crate) fn key_column_usage(source: &Source<'_>) -> Vec<Row> {
-    [key_columns(source), references::key_columns(source)].concat()
+pub(crate) fn key_column_usage(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    key_columns(source).chain(references::key_columns(source))
 }
 
-pub(crate) fn constraint_column_usage(source: &Source<'_>) -> Vec<Row> {
-    [used_columns(source), references::column_usage(source)].concat()
+pub(crate) fn constraint_column_usage(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    used_columns(source).chain(references::column_usage(source))
 }
 
 fn database<'a>(source: &'a Source<'_>) -> &'a str {
     &source.context.facts.database.name
 }
 
-pub(crate) async fn tables(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn tables(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let kind = |schema: &str, permanent: &'static str| {
         if is_temporary(schema) { "LOCAL TEMPORARY" } else { permanent }
     };
-    let line = |table: &std::rc::Rc<TableDescriptor>| {
+    let line = move |table: &Rc<TableDescriptor>| {
         let mut line = source.line();
         if let Some(known) = table.of_type.and_then(|oid| source.catalog.type_by_oid(oid)) {
             let definition = &known.descriptor.definition;
@@ -57,7 +59,7 @@ pub(crate) async fn tables(source: &Source<'_>) -> Vec<Row> {
             .text("is_typed", answer(table.of_type.is_some()))
             .done()
     };
-    let view = |view: &std::rc::Rc<ViewDescriptor>| {
+    let view = move |view: &Rc<ViewDescriptor>| {
         source
             .line()
             .text("table_catalog", database(source))
@@ -69,22 +71,25 @@ pub(crate) async fn tables(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     // The standard shows no temporary tables of other sessions.
-    let temporary_schema = source.context.facts.temporary.schema();
-    let is_shown = |schema: &str| !is_temporary(schema) || schema == temporary_schema;
+    let is_shown = move |schema: &str| {
+        !is_temporary(schema) || schema == source.context.facts.temporary.schema()
+    };
 
     // Materialized views are not listed.
-    let tables =
-        source.tables().filter(|table| is_shown(&table.schema) && table.materialized.is_none());
-    let views = source.views().filter(|view| is_shown(&view.schema));
-    source.collect(&mut tables.map(line).chain(views.map(view))).await
+    let tables = source
+        .tables()
+        .filter(move |table| is_shown(&table.schema) && table.materialized.is_none());
+    let views = source.views().filter(move |view| is_shown(&view.schema));
+    tables.map(line).chain(views.map(view))
 }
 
-fn updatable(source: &Source<'_>, view: &std::rc::Rc<ViewDescriptor>) -> &'static str {
+fn updatable(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> &'static str {
+    definition::charge_query(view);
     if view_is_updatable(source.context, &source.catalog, view) { "YES" } else { "NO" }
 }
 
-pub(crate) async fn views(source: &Source<'_>) -> Vec<Row> {
-    let line = |view: &std::rc::Rc<ViewDescriptor>| {
+pub(crate) fn views(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |view: &Rc<ViewDescriptor>| {
         source
             .line()
             .text("table_catalog", database(source))
@@ -110,36 +115,36 @@ pub(crate) async fn views(source: &Source<'_>) -> Vec<Row> {
             .text("is_trigger_insertable_into", answer(view.settings.replaces(TriggerKind::INSERT)))
             .done()
     };
-    source.collect(&mut source.views().map(line)).await
+    source.views().map(line)
 }
 
-pub(crate) async fn columns(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in source.tables().filter(|table| table.materialized.is_none()) {
-        for column in &table.columns {
+pub(crate) fn columns(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let tables = source.tables().filter(|table| table.materialized.is_none());
+    let of_tables = tables.flat_map(move |table| {
+        table.columns.iter().map(move |column| {
             let text = definition::default(source.context, table, column, false);
             let at = usize::from(column.id);
             let line = column_row(source, &table.schema, &table.name, at, text, column);
-            rows.push(identity(source, table, column).into_iter().fold(line, with_identity).done());
-        }
-    }
-    for view in source.views() {
-        source.context.pause_if_spent().await;
-        let mut table = view.as_table();
-        let scope = super::scope(source.context, &source.catalog);
-        let rules = super::types::view_rules(source, view);
-        table.columns.iter_mut().zip(&*rules).for_each(|(column, rules)| column.rules = *rules);
-        let updatable = updatable_columns(view, None, &scope);
-        for (at, column) in table.columns.iter().enumerate() {
-            let text = definition::default(source.context, &table, column, false);
-            let line = column_row(source, &view.schema, &view.name, at, text, column);
-            rows.push(
-                line.text("is_updatable", answer(updatable.as_ref().is_some_and(|all| all[at])))
-                    .done(),
-            );
-        }
-    }
-    rows
+            identity(source, table, column).into_iter().fold(line, with_identity).done()
+        })
+    });
+    of_tables.chain(source.views().flat_map(move |view| view_columns(source, view)))
+}
+
+fn view_columns(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> impl Iterator<Item = Row> {
+    let mut table = view.as_table();
+    let scope = super::scope(source.context, &source.catalog);
+    let rules = super::types::view_rules(source, view);
+    table.columns.iter_mut().zip(&*rules).for_each(|(column, rules)| column.rules = *rules);
+    let table = Rc::new(table);
+    definition::charge_query(view);
+    let updatable = updatable_columns(view, None, &scope);
+    (0..table.columns.len()).map(move |at| {
+        let column = &table.columns[at];
+        let text = definition::default(source.context, &table, column, false);
+        let line = column_row(source, &view.schema, &view.name, at, text, column);
+        line.text("is_updatable", answer(updatable.as_ref().is_some_and(|all| all[at]))).done()
+    })
 }
 
 /// Returns the sequence of an identity column.
@@ -253,8 +258,8 @@ fn column_row(
         .text("is_updatable", "YES")
 }
 
-pub(crate) fn schemata(source: &Source<'_>) -> Vec<Row> {
-    let line = |schema: std::rc::Rc<SchemaDescriptor>| {
+pub(crate) fn schemata(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |schema: Rc<SchemaDescriptor>| {
         source
             .line()
             .text("catalog_name", database(source))
@@ -266,13 +271,12 @@ pub(crate) fn schemata(source: &Source<'_>) -> Vec<Row> {
     source
         .catalog
         .schemas(source.database)
-        .filter(|schema| source.permits(usable, schema.oid))
+        .filter(move |schema| source.permits(usable, schema.oid))
         .map(line)
-        .collect()
 }
 
-pub(crate) fn sequences(source: &Source<'_>) -> Vec<Row> {
-    let line = |sequence: &SequenceDescriptor| {
+pub(crate) fn sequences(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |sequence: &SequenceDescriptor| {
         let bits = match sequence.ty {
             DataType::Int2 => 16,
             DataType::Int4 => 32,
@@ -295,15 +299,14 @@ pub(crate) fn sequences(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let generated =
-        |(table, column)| source.catalog.table_by_oid(table)?.column_by_id(column)?.generated;
+        move |(table, column)| source.catalog.table_by_oid(table)?.column_by_id(column)?.generated;
     each_sequence(source)
-        .filter(|sequence| sequence.owned_by.and_then(generated).is_none())
+        .filter(move |sequence| sequence.owned_by.and_then(generated).is_none())
         .map(line)
-        .collect()
 }
 
-fn constraints(source: &Source<'_>) -> Vec<Row> {
-    let line = |table: &TableDescriptor, name: &str, kind: &str| {
+fn constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |table: &TableDescriptor, name: &str, kind: &str| {
         source
             .line()
             .text("constraint_catalog", database(source))
@@ -317,9 +320,9 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
             .text("initially_deferred", "NO")
             .text("enforced", "YES")
     };
-    let mut rows = Vec::new();
-    for table in source.tables() {
-        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
+    source.tables().flat_map(move |table| {
+        let keys = table.indexes.iter().filter(|index| index.constraint && index.is_key());
+        let keys = keys.map(move |index| {
             let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
             let options = &index.options;
             let distinct = if index.is_declared_key() {
@@ -327,23 +330,18 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
             } else {
                 Datum::text(answer(!options.nulls_equal))
             };
-            rows.push(
-                line(table, &index.name, kind)
-                    .text("is_deferrable", answer(options.deferred.is_some()))
-                    .text("initially_deferred", answer(options.deferred == Some(true)))
-                    .set("nulls_distinct", distinct)
-                    .done(),
-            );
-        }
-        rows.extend(table.checks.iter().map(|check| line(table, &check.name, "CHECK").done()));
+            line(table, &index.name, kind)
+                .text("is_deferrable", answer(options.deferred.is_some()))
+                .text("initially_deferred", answer(options.deferred == Some(true)))
+                .set("nulls_distinct", distinct)
+        });
+        let checks = table.checks.iter().map(move |check| line(table, &check.name, "CHECK"));
         // As in PostgreSQL, each NOT NULL column appears as a CHECK constraint.
         let not_null = table.columns.iter().filter(|column| !column.nullable);
-        rows.extend(
-            not_null
-                .map(|column| line(table, &not_null_name(source, table, column), "CHECK").done()),
-        );
-    }
-    rows
+        let not_null =
+            not_null.map(move |column| line(table, &not_null_name(source, table, column), "CHECK"));
+        keys.chain(checks).chain(not_null).map(RowBuilder::done)
+    })
 }
 
 /// Returns the name that the standard's views give to a NOT NULL constraint.
@@ -357,8 +355,8 @@ fn not_null_name(
 }
 
 /// Returns the columns of all constraints, except for NOT NULL.
-fn used_columns(source: &Source<'_>) -> Vec<Row> {
-    let line = |table: &TableDescriptor, column: &str, name: &str| {
+fn used_columns(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |table: &TableDescriptor, column: &str, name: &str| {
         source
             .line()
             .text("table_catalog", database(source))
@@ -370,38 +368,33 @@ fn used_columns(source: &Source<'_>) -> Vec<Row> {
             .text("constraint_name", name)
             .done()
     };
-    let mut rows = Vec::new();
-    for table in source.tables() {
-        for check in &table.checks {
-            let columns = check.columns.iter().filter_map(|id| table.column_by_id(*id));
-            rows.extend(columns.map(|column| line(table, &column.name, &check.name)));
-        }
-    }
-    rows
+    source.tables().flat_map(move |table| {
+        table.checks.iter().flat_map(move |check| {
+            let columns = check.columns.iter().filter_map(move |id| table.column_by_id(*id));
+            columns.map(move |column| line(table, &column.name, &check.name))
+        })
+    })
 }
 
-fn key_columns(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in source.tables() {
-        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
-            for (at, key) in index.columns.iter().enumerate() {
-                let column = &table.columns[usize::from(key.column)];
-                let line = source
-                    .line()
-                    .text("constraint_catalog", database(source))
-                    .text("constraint_schema", &table.schema)
-                    .text("constraint_name", &index.name)
-                    .text("table_catalog", database(source))
-                    .text("table_schema", &table.schema)
-                    .text("table_name", &table.name)
-                    .text("column_name", &column.name)
-                    .int4("ordinal_position", i32::try_from(at + 1).unwrap_or(i32::MAX))
-                    .set("position_in_unique_constraint", Datum::Null);
-                rows.push(line.done());
-            }
-        }
-    }
-    rows
+fn key_columns(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let keys = each_index(source).filter(|(_, index)| index.constraint && index.is_key());
+    keys.flat_map(move |(table, index)| {
+        index.columns.iter().enumerate().map(move |(at, key)| {
+            let column = &table.columns[usize::from(key.column)];
+            source
+                .line()
+                .text("constraint_catalog", database(source))
+                .text("constraint_schema", &table.schema)
+                .text("constraint_name", &index.name)
+                .text("table_catalog", database(source))
+                .text("table_schema", &table.schema)
+                .text("table_name", &table.name)
+                .text("column_name", &column.name)
+                .int4("ordinal_position", i32::try_from(at + 1).unwrap_or(i32::MAX))
+                .set("position_in_unique_constraint", Datum::Null)
+                .done()
+        })
+    })
 }
 
 /// Begins a row of `columns` with the kind, schema, domain and precision of a column's type.

@@ -29,6 +29,7 @@ mod operator_classes;
 mod operators;
 mod partitions;
 mod paths;
+mod pretty;
 mod privileges;
 mod properties;
 mod publications;

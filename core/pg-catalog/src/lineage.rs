@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::rows::Source;
-use crate::{names, system, views};
+use crate::{definition, names, system, views};
 use shardforge_base::auth::privilege::Rights;
 use shardforge_base::budget;
 use shardforge_planner::bind::{self, Names};
@@ -52,6 +52,7 @@ pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
                 true => rows.extend(usage(source, relation, &origin)),
                 false => rows.extend(lineage(source, relation, kind, &origin)),
             }
+            source.context.tick(source.view.columns.len() * origin.columns.len()).await;
         }
     }
     rows
@@ -72,6 +73,7 @@ pub(crate) fn of_query(source: &Source<'_>, view: &ViewDescriptor) -> Sources {
     let is_view = |oid: u32| source.catalog.table_by_oid(oid).is_none();
     if view.tables.iter().any(|table| is_view(table.oid)) {
         let names = WithSystemViews(names::scope(source.context, &source.catalog));
+        definition::charge_query(view);
         // A view that cannot be bound keeps its relations, without the columns of views.
         let columns = budget::bounded(|| bind::named_columns(view, &names)).unwrap_or_default();
         sources.extend(columns.into_iter().filter(|(oid, _)| is_view(*oid)));

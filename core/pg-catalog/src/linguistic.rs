@@ -27,11 +27,11 @@ use shardforge_value::search::dictionary::{TEMPLATES, TextDictionary};
 use shardforge_value::types::type_table::oid::REGCONFIG;
 
 /// `pg_collation`
-pub(crate) fn collations(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn collations(source: &Source<'_>) -> impl Iterator<Item = Row> {
     // Tools join this table for the columns of each table.
     static BUILT_IN: OnceLock<Vec<Row>> = OnceLock::new();
     let line =
-        |oid: u32, [schema, name]: [&str; 2], owner: u32, definition: &CollationDefinition| {
+        move |oid: u32, [schema, name]: [&str; 2], owner: u32, definition: &CollationDefinition| {
             let is_portable = definition.is_icu || matches!(oid, DEFAULT_COLLATION | 950 | 951);
             let line = source
                 .line()
@@ -68,9 +68,9 @@ pub(crate) fn collations(source: &Source<'_>) -> Vec<Row> {
             .collect()
     });
     let wanted =
-        BUILT_IN_COLLATIONS.keys().zip(built_in).filter(|(oid, _)| source.wants("oid", **oid));
+        BUILT_IN_COLLATIONS.keys().zip(built_in).filter(move |(oid, _)| source.wants("oid", **oid));
     let of_users =
-        source.catalog.all_defined::<CollationDescriptor>(source.database).map(|collation| {
+        source.catalog.all_defined::<CollationDescriptor>(source.database).map(move |collation| {
             line(
                 collation.oid,
                 [&collation.schema, &collation.name],
@@ -78,7 +78,7 @@ pub(crate) fn collations(source: &Source<'_>) -> Vec<Row> {
                 &collation.definition,
             )
         });
-    wanted.map(|(_, row)| row.clone()).chain(of_users).collect()
+    wanted.map(|(_, row)| row.clone()).chain(of_users)
 }
 
 /// Adds a collation to a row of `information_schema`, unless it is the default.
@@ -159,41 +159,42 @@ fn named(source: &Source<'_>, prefix: &str, oid: u32, name: &str) -> Option<RowB
 }
 
 /// `pg_ts_config`
-pub(crate) fn configurations(source: &Source<'_>) -> Vec<Row> {
-    let row = |oid: u32, name: &str, owner: u32| {
+pub(crate) fn configurations(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let row = move |oid: u32, name: &str, owner: u32| {
         let row = named(source, "cfg", oid, name)?;
         Some(row.oid("cfgowner", owner).oid("cfgparser", DEFAULT_PARSER).done())
     };
-    let built_in = built_in_objects(REGCONFIG).map(|(oid, name)| row(oid, &name, SUPERUSER_OID));
+    let built_in =
+        built_in_objects(REGCONFIG).map(move |(oid, name)| row(oid, &name, SUPERUSER_OID));
     let of_users = source.catalog.all_defined::<ConfigurationDescriptor>(source.database);
-    let of_users = of_users.map(|object| row(object.oid, &object.name, object.owner));
-    built_in.chain(of_users).flatten().collect()
+    let of_users = of_users.map(move |object| row(object.oid, &object.name, object.owner));
+    built_in.chain(of_users).flatten()
 }
 
 /// `pg_ts_config_map`
-pub(crate) fn mappings(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    let mut add = |oid: u32, mapping: &StoredMapping| {
-        for (class, dictionaries) in mapping {
-            rows.extend((1..).zip(dictionaries).map(|(number, dictionary)| {
-                let row = source.line().oid("mapcfg", oid).int4("maptokentype", (*class).into());
-                row.int4("mapseqno", number).oid("mapdict", *dictionary).done()
-            }));
-        }
-    };
+pub(crate) fn mappings(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let scope = super::scope(source.context, &source.catalog);
-    for (oid, _) in built_in_objects(REGCONFIG) {
-        add(oid, &scope.mapping(oid).unwrap_or_default());
-    }
-    for configuration in source.catalog.all_defined::<ConfigurationDescriptor>(source.database) {
-        add(configuration.oid, &configuration.mapping);
-    }
-    rows
+    let built_in = built_in_objects(REGCONFIG)
+        .map(move |(oid, _)| (oid, scope.mapping(oid).unwrap_or_default()));
+    let of_users = source.catalog.all_defined::<ConfigurationDescriptor>(source.database);
+    let of_users = of_users.map(|configuration| (configuration.oid, configuration.mapping.clone()));
+    built_in.chain(of_users).flat_map(move |(oid, mapping): (u32, StoredMapping)| {
+        mapping.into_iter().flat_map(move |(class, dictionaries)| {
+            (1..).zip(dictionaries).map(move |(number, dictionary)| {
+                let row = source.line().oid("mapcfg", oid).int4("maptokentype", class.into());
+                row.int4("mapseqno", number).oid("mapdict", dictionary).done()
+            })
+        })
+    })
 }
 
 /// `pg_ts_dict`
-pub(crate) fn dictionaries(source: &Source<'_>) -> Vec<Row> {
-    let row = |oid: u32, name: &str, owner: u32, template: u32, options: &[(String, String)]| {
+pub(crate) fn dictionaries(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let row = move |oid: u32,
+                    name: &str,
+                    owner: u32,
+                    template: u32,
+                    options: &[(String, String)]| {
         let options = options.iter().map(|(key, value)| format!("{key} = {}", quoted(value)));
         let text = Vec::from_iter(options).join(", ");
         let row = named(source, "dict", oid, name)?
@@ -202,35 +203,32 @@ pub(crate) fn dictionaries(source: &Source<'_>) -> Vec<Row> {
             .set("dictinitoption", if text.is_empty() { Datum::Null } else { Datum::text(&text) });
         Some(row.done())
     };
-    let built_in = TextDictionary::built_in().map(|object| {
+    let built_in = TextDictionary::built_in().map(move |object| {
         row(object.oid, &object.name(), SUPERUSER_OID, object.template, &object.options())
     });
     let of_users = source.catalog.all_defined::<DictionaryDescriptor>(source.database);
-    let of_users = of_users.map(|object| {
+    let of_users = of_users.map(move |object| {
         row(object.oid, &object.name, object.owner, object.template, &object.options)
     });
-    built_in.chain(of_users).flatten().collect()
+    built_in.chain(of_users).flatten()
 }
 
 /// `pg_ts_parser`
-pub(crate) fn parsers(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn parsers(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let functions =
         ["prsstart", "prstoken", "prsend", "prsheadline", "prslextype"].into_iter().zip(3717..);
     let row = named(source, "prs", DEFAULT_PARSER, "default");
-    Vec::from_iter(
-        row.map(|row| functions.fold(row, |row, (column, oid)| row.oid(column, oid)).done()),
-    )
+    row.map(|row| functions.fold(row, |row, (column, oid)| row.oid(column, oid)).done()).into_iter()
 }
 
 /// `pg_ts_template`. PostgreSQL's functions of a template have the OIDs before its own.
-pub(crate) fn templates(source: &Source<'_>) -> Vec<Row> {
-    let rows = TEMPLATES.into_iter().filter_map(|(oid, name)| {
+pub(crate) fn templates(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    TEMPLATES.into_iter().filter_map(move |(oid, name)| {
         Some(
             named(source, "tmpl", oid, name)?
                 .oid("tmplinit", oid - 2)
                 .oid("tmpllexize", oid - 1)
                 .done(),
         )
-    });
-    rows.collect()
+    })
 }

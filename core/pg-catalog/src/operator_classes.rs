@@ -32,8 +32,8 @@ pub(crate) fn of_key(
     class.or_else(|| OperatorClass::default_of("btree", ty)).map_or(0, |class| class.oid)
 }
 
-pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
-    let line = |(class, method, schema): (&OperatorClass, _, _)| {
+pub(crate) fn classes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(class, method, schema): (&OperatorClass, _, _)| {
         source
             .line()
             .oid("oid", class.oid)
@@ -47,14 +47,11 @@ pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
             .oid("opckeytype", class.stored)
             .done()
     };
-    listed(source)
-        .filter(|listed_class| source.wants("oid", listed_class.0.oid))
-        .map(line)
-        .collect()
+    listed(source).filter(move |listed_class| source.wants("oid", listed_class.0.oid)).map(line)
 }
 
-pub(crate) fn families(source: &Source<'_>) -> Vec<Row> {
-    let line = |((oid, name), method, schema)| {
+pub(crate) fn families(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |((oid, name), method, schema)| {
         source
             .line()
             .oid("oid", oid)
@@ -65,5 +62,5 @@ pub(crate) fn families(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let all = listed(source).map(|(class, method, schema)| (class.family, method, schema));
-    BTreeSet::from_iter(all).into_iter().map(line).collect()
+    BTreeSet::from_iter(all).into_iter().map(line)
 }

@@ -72,10 +72,10 @@ impl BuiltInOperator {
     }
 }
 
-pub(crate) fn operators(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn operators(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let scope = super::scope(source.context, &source.catalog);
     let listed = |oid| BuiltInOperator::by_oid(oid).map_or(0, |operator| operator.oid);
-    let line = |operator: &BuiltInOperator| {
+    let line = move |operator: &BuiltInOperator| {
         let [left, right] = operator.operands();
         source
             .line()
@@ -100,9 +100,8 @@ pub(crate) fn operators(source: &Source<'_>) -> Vec<Row> {
     };
     OPERATORS
         .iter()
-        .filter(|operator| scope.has_built_in(operator.function.oid, None))
+        .filter(move |operator| scope.has_built_in(operator.function.oid, None))
         .map(line)
-        .collect()
 }
 
 fn of_extensions() -> Vec<BuiltInOperator> {

@@ -22,24 +22,16 @@ use shardforge_value::types::DataType;
 use std::rc::Rc;
 
 /// `pg_inherits`: each child with its parents, and each of its indexes with that of the table.
-pub(crate) fn inherits(source: &Source<'_>) -> Vec<Row> {
-    let mut links = Vec::new();
-    for table in source.tables() {
-        links.extend(
-            source
-                .catalog
-                .parents(table)
-                .zip(1..)
-                .map(|(parent, number)| (table.oid, parent.oid, number)),
-        );
-        links.extend(
-            table
-                .indexes
-                .iter()
-                .filter_map(|index| Some((index.oid, table.original_of(index.oid)?, 1))),
-        );
-    }
-    let line = |(child, parent, number)| {
+pub(crate) fn inherits(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let links = source.tables().flat_map(move |table| {
+        let parents = source.catalog.parents(table).zip(1..);
+        let of_indexes = table
+            .indexes
+            .iter()
+            .filter_map(move |index| Some((index.oid, table.original_of(index.oid)?, 1)));
+        parents.map(move |(parent, number)| (table.oid, parent.oid, number)).chain(of_indexes)
+    });
+    let line = move |(child, parent, number)| {
         source
             .line()
             .oid("inhrelid", child)
@@ -47,71 +39,66 @@ pub(crate) fn inherits(source: &Source<'_>) -> Vec<Row> {
             .int4("inhseqno", number)
             .done()
     };
-    links.into_iter().map(line).collect()
+    links.map(line)
 }
 
 /// `pg_partitioned_table`.
-pub(crate) fn partitioned(source: &Source<'_>) -> Vec<Row> {
-    source
-        .tables()
-        .filter_map(|table| {
-            let partitioning = table.partitioning.as_ref()?;
-            let of_keys = |oid: &dyn Fn(usize) -> u32| {
-                Datum::array(
-                    DataType::Oid,
-                    (0..partitioning.key.columns.len()).map(oid).map(Datum::Oid).collect(),
-                )
-            };
-            Some(
-                source
-                    .line()
-                    .oid("partrelid", table.oid)
-                    .text("partstrat", &partitioning.strategy.word()[..1])
-                    .set(
-                        "partclass",
-                        of_keys(&|at| {
-                            super::operator_classes::of_key(
-                                source,
-                                partitioning.strategy.method(),
-                                table,
-                                &partitioning.key,
-                                at,
-                            )
-                        }),
-                    )
-                    .set(
-                        "partcollation",
-                        of_keys(&|at| {
-                            super::tuning::of_key(table, &partitioning.key, at)
-                                .collation
-                                .unwrap_or(0)
-                        }),
-                    )
-                    .int2("partnatts", partitioning.key.columns.len())
-                    .oid("partdefid", partitioning.default_part().unwrap_or(0))
-                    .set(
-                        "partattrs",
-                        Datum::array(
-                            DataType::Int2,
-                            partitioning
-                                .key
-                                .columns
-                                .iter()
-                                .map(|key| {
-                                    Datum::Int2(
-                                        table
-                                            .columns
-                                            .get(usize::from(key.column))
-                                            .map_or(0, |column| column.id as i16 + 1),
-                                    )
-                                })
-                                .collect(),
-                        ),
-                    )
-                    .done(),
+pub(crate) fn partitioned(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.tables().filter_map(move |table| {
+        let partitioning = table.partitioning.as_ref()?;
+        let of_keys = |oid: &dyn Fn(usize) -> u32| {
+            Datum::array(
+                DataType::Oid,
+                (0..partitioning.key.columns.len()).map(oid).map(Datum::Oid).collect(),
             )
-        })
-        .collect()
+        };
+        Some(
+            source
+                .line()
+                .oid("partrelid", table.oid)
+                .text("partstrat", &partitioning.strategy.word()[..1])
+                .set(
+                    "partclass",
+                    of_keys(&|at| {
+                        super::operator_classes::of_key(
+                            source,
+                            partitioning.strategy.method(),
+                            table,
+                            &partitioning.key,
+                            at,
+                        )
+                    }),
+                )
+                .set(
+                    "partcollation",
+                    of_keys(&|at| {
+                        super::tuning::of_key(table, &partitioning.key, at).collation.unwrap_or(0)
+                    }),
+                )
+                .int2("partnatts", partitioning.key.columns.len())
+                .oid("partdefid", partitioning.default_part().unwrap_or(0))
+                .set(
+                    "partattrs",
+                    Datum::array(
+                        DataType::Int2,
+                        partitioning
+                            .key
+                            .columns
+                            .iter()
+                            .map(|key| {
+                                Datum::Int2(
+                                    table
+                                        .columns
+                                        .get(usize::from(key.column))
+                                        .map_or(0, |column| column.id as i16 + 1),
+                                )
+                            })
+                            .collect(),
+                    ),
+                )
+                .done(),
+        )
+    })
 }
 
 /// `pg_get_partkeydef`.

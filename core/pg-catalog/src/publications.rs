@@ -8,7 +8,7 @@ use crate::replication::functions::lsn;
 use crate::replication::pgoutput::no_publication;
 use crate::replication::slots::{self, ReplicationSlot, ReplicationSlots, SlotPhase};
 use crate::row_builder::RowBuilder;
-use crate::rows::Source;
+use crate::rows::{LazyRows, Source};
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::publication::{
@@ -51,18 +51,22 @@ fn restrictions(
 }
 
 /// Collects the rows that a function returns for each publication of the database.
-async fn of_each(source: &Source<'_>, rows_of: &dyn Fn(&Publication) -> Vec<Row>) -> Vec<Row> {
+async fn of_each<'a>(
+    source: &'a Source<'a>,
+    rows_of: &dyn Fn(&'a Publication) -> LazyRows<'a>,
+) -> Vec<Row> {
     let mut rows = Vec::new();
     for publication in source.catalog.publications(source.database) {
-        rows.extend(rows_of(publication));
+        rows.extend(source.collect(&mut rows_of(publication)).await);
+        // The function may have searched all tables without a result.
         source.context.tick(source.catalog.tables(source.database).count()).await;
     }
     rows
 }
 
 /// `pg_publication`
-pub(crate) async fn definitions(source: &Source<'_>) -> Vec<Row> {
-    of_each(source, &|publication| {
+pub(crate) fn definitions(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.catalog.publications(source.database).iter().map(move |publication| {
         let row = source
             .line()
             .oid("oid", publication.oid)
@@ -71,19 +75,18 @@ pub(crate) async fn definitions(source: &Source<'_>) -> Vec<Row> {
             .bool("puballtables", publication.has_all_tables)
             .bool("pubviaroot", publication.is_via_root);
         let actions = PUBLISHED_ACTIONS.iter().zip(publication.actions);
-        vec![actions.fold(row, |row, (word, is_on)| row.bool(&format!("pub{word}"), is_on)).done()]
+        actions.fold(row, |row, (word, is_on)| row.bool(&format!("pub{word}"), is_on)).done()
     })
-    .await
 }
 
 /// `pg_publication_namespace`
 pub(crate) async fn listed_schemas(source: &Source<'_>) -> Vec<Row> {
     of_each(source, &|publication| {
-        let rows = source.catalog.schemas(source.database).filter_map(|schema| {
+        let rows = source.catalog.schemas(source.database).filter_map(move |schema| {
             let (_, oid) = publication.schemas.iter().find(|listed| listed.0 == schema.oid)?;
             Some([*oid, publication.oid, schema.oid].map(Datum::Oid).to_vec())
         });
-        rows.collect()
+        Box::new(rows)
     })
     .await
 }
@@ -91,14 +94,14 @@ pub(crate) async fn listed_schemas(source: &Source<'_>) -> Vec<Row> {
 /// `pg_publication_rel`
 pub(crate) async fn listed_tables(source: &Source<'_>) -> Vec<Row> {
     of_each(source, &|publication| {
-        let rows = source.catalog.tables(source.database).filter_map(|table| {
+        let rows = source.catalog.tables(source.database).filter_map(move |table| {
             let entry =
                 table.published.iter().find(|entry| entry.publication == publication.oid)?;
             let [columns, filter] = restrictions(Some(entry), table, source.context);
             let oids = [entry.oid, publication.oid, table.oid].map(Datum::Oid);
             Some(oids.into_iter().chain([filter, columns]).collect())
         });
-        rows.collect()
+        Box::new(rows)
     })
     .await
 }
@@ -106,15 +109,16 @@ pub(crate) async fn listed_tables(source: &Source<'_>) -> Vec<Row> {
 /// `pg_publication_tables`
 pub(crate) async fn published_tables(source: &Source<'_>) -> Vec<Row> {
     of_each(source, &|publication| {
-        let rows = published(&source.catalog, source.database, publication).map(|(table, how)| {
-            let columns = table.columns.iter().filter(|column| how.has_column(column.id));
-            let columns = columns.map(|column| Datum::text(&column.name)).collect();
-            let [_, filter] = restrictions(how.entry, table, source.context);
-            let names =
-                [&publication.name, &table.schema, &table.name].map(|name| Datum::text(name));
-            names.into_iter().chain([Datum::array(DataType::Name, columns), filter]).collect()
-        });
-        rows.collect()
+        let rows =
+            published(&source.catalog, source.database, publication).map(move |(table, how)| {
+                let columns = table.columns.iter().filter(|column| how.has_column(column.id));
+                let columns = columns.map(|column| Datum::text(&column.name)).collect();
+                let [_, filter] = restrictions(how.entry, table, source.context);
+                let names =
+                    [&publication.name, &table.schema, &table.name].map(|name| Datum::text(name));
+                names.into_iter().chain([Datum::array(DataType::Name, columns), filter]).collect()
+            });
+        Box::new(rows)
     })
     .await
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::names::relation_name;
-use crate::relations::vector;
+use crate::relations::{each_index, vector};
 use crate::rows::Source;
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -48,8 +48,8 @@ pub(crate) fn numbers(columns: &[u16]) -> Datum {
 }
 
 /// Returns the rows of `pg_constraint` for foreign keys.
-pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, key): (&Rc<TableDescriptor>, &ForeignKeyDescriptor)| {
+pub(crate) fn constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, key): (&Rc<TableDescriptor>, &ForeignKeyDescriptor)| {
         let line = source
             .line()
             .oid("oid", key.oid)
@@ -74,13 +74,13 @@ pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
             false => line.set("confdelsetcols", numbers(&key.set_columns)).done(),
         }
     };
-    each_key(source).map(line).collect()
+    each_key(source).map(line)
 }
 
 /// Returns the rows of `information_schema.table_constraints` for foreign keys.
-pub(crate) fn table_constraints(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn table_constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let word = |value: bool| if value { "YES" } else { "NO" };
-    let line = |(table, key): (&Rc<TableDescriptor>, &ForeignKeyDescriptor)| {
+    let line = move |(table, key): (&Rc<TableDescriptor>, &ForeignKeyDescriptor)| {
         named(source, table, &key.name)
             .text("table_catalog", database(source))
             .text("table_schema", &table.schema)
@@ -91,7 +91,7 @@ pub(crate) fn table_constraints(source: &Source<'_>) -> Vec<Row> {
             .text("enforced", "YES")
             .done()
     };
-    each_key(source).map(line).collect()
+    each_key(source).map(line)
 }
 
 fn database<'a>(source: &'a Source<'_>) -> &'a str {
@@ -123,33 +123,41 @@ fn parent<'a>(catalog: &'a Catalog, key: &ForeignKeyDescriptor) -> Option<&'a Rc
 }
 
 /// Returns the rows of `information_schema.key_column_usage` for foreign keys.
-pub(crate) fn key_columns(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for (table, key) in each_key(source) {
-        let Some(parent) = parent(&source.catalog, key) else { continue };
+pub(crate) fn key_columns(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    each_key_with_parent(source).flat_map(move |(table, key, parent)| {
         let index = parent.indexes.iter().find(|index| index.oid == key.index);
-        for (at, (column, referenced)) in key.columns.iter().zip(&key.referenced).enumerate() {
-            let is_it = |id: u16| parent.columns.get(usize::from(id)).map(|column| column.id);
-            let place = index.and_then(|index| {
-                index.columns.iter().position(|key| is_it(key.column) == Some(*referenced))
-            });
-            let number = |at: usize| i32::try_from(at + 1).unwrap_or(i32::MAX);
-            let line = named(source, table, &key.name)
-                .text("table_catalog", database(source))
-                .text("table_schema", &table.schema)
-                .text("table_name", &table.name)
-                .text("column_name", column_name(table, *column))
-                .int4("ordinal_position", number(at))
-                .int4("position_in_unique_constraint", place.map_or(0, number));
-            rows.push(line.done());
-        }
-    }
-    rows
+        key.columns.iter().zip(&key.referenced).enumerate().map(
+            move |(at, (column, referenced))| {
+                let is_it = |id: u16| parent.columns.get(usize::from(id)).map(|column| column.id);
+                let place = index.and_then(|index| {
+                    index.columns.iter().position(|key| is_it(key.column) == Some(*referenced))
+                });
+                let number = |at: usize| i32::try_from(at + 1).unwrap_or(i32::MAX);
+                named(source, table, &key.name)
+                    .text("table_catalog", database(source))
+                    .text("table_schema", &table.schema)
+                    .text("table_name", &table.name)
+                    .text("column_name", column_name(table, *column))
+                    .int4("ordinal_position", number(at))
+                    .int4("position_in_unique_constraint", place.map_or(0, number))
+                    .done()
+            },
+        )
+    })
+}
+
+/// Returns the foreign keys of a database, each between its table and the referenced table.
+fn each_key_with_parent<'a>(
+    source: &'a Source<'_>,
+) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a ForeignKeyDescriptor, &'a Rc<TableDescriptor>)>
+{
+    each_key(source)
+        .filter_map(move |(table, key)| Some((table, key, parent(&source.catalog, key)?)))
 }
 
 /// Returns the rows of `information_schema.referential_constraints`.
-pub(crate) fn referential(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, key): (&Rc<TableDescriptor>, &ForeignKeyDescriptor)| {
+pub(crate) fn referential(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, key): (&Rc<TableDescriptor>, &ForeignKeyDescriptor)| {
         let parent = parent(&source.catalog, key)?;
         let index = parent.indexes.iter().find(|index| index.oid == key.index)?;
         let row = named(source, table, &key.name)
@@ -162,14 +170,13 @@ pub(crate) fn referential(source: &Source<'_>) -> Vec<Row> {
             .done();
         Some(row)
     };
-    each_key(source).filter(|(table, _)| source.shows(table.oid, None)).filter_map(line).collect()
+    each_key(source).filter(move |(table, _)| source.shows(table.oid, None)).filter_map(line)
 }
 
 /// Returns the rows of `information_schema.constraint_column_usage`: the columns of primary and unique keys, and those to
 /// which foreign keys refer.
-pub(crate) fn column_usage(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    let line = |owner: &TableDescriptor, name: &str, table: &TableDescriptor, column: &str| {
+pub(crate) fn column_usage(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |owner: &TableDescriptor, name: &str, table: &TableDescriptor, column: &str| {
         named(source, owner, name)
             .text("table_catalog", database(source))
             .text("table_schema", &table.schema)
@@ -177,21 +184,18 @@ pub(crate) fn column_usage(source: &Source<'_>) -> Vec<Row> {
             .text("column_name", column)
             .done()
     };
-    for table in source.tables() {
-        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
-            for key in &index.columns {
-                let column = &table.columns[usize::from(key.column)].name;
-                rows.push(line(table, &index.name, table, column));
-            }
-        }
-    }
-    for (table, key) in each_key(source) {
-        let Some(parent) = parent(&source.catalog, key) else { continue };
-        for id in &key.referenced {
-            rows.push(line(table, &key.name, parent, column_name(parent, *id)));
-        }
-    }
-    rows
+    let keys = each_index(source).filter(|(_, index)| index.constraint && index.is_key());
+    let of_keys = keys.flat_map(move |(table, index)| {
+        index.columns.iter().map(move |key| {
+            line(table, &index.name, table, &table.columns[usize::from(key.column)].name)
+        })
+    });
+    let referenced = each_key_with_parent(source).flat_map(move |(table, key, parent)| {
+        key.referenced
+            .iter()
+            .map(move |id| line(table, &key.name, parent, column_name(parent, *id)))
+    });
+    of_keys.chain(referenced)
 }
 
 /// Returns the definition of a foreign key by its number, as `pg_get_constraintdef` does. Returns `None` if there is no such

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use crate::fixed::BTREE;
 use crate::partitions::bound_text;
 use crate::row_builder::RowBuilder;
-use crate::rows::Source;
+use crate::rows::{LazyRows, Source};
 use crate::statistics::rows_and_pages;
 use crate::{definition, index_methods, system};
 use shardforge_base::auth::privilege;
@@ -23,9 +23,9 @@ use shardforge_value::types::DataType;
 
 const HEAP: u32 = 2;
 
-pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn classes(source: &Source<'_>) -> impl Iterator<Item = Row> {
     // Set the columns that all relations share, then those of the relation's kind.
-    let line = |relation: &Relation| {
+    let line = move |relation: &Relation| {
         let (rows, pages) = rows_and_pages(source.context, relation);
         let line = source
             .line()
@@ -79,7 +79,7 @@ pub(crate) fn classes(source: &Source<'_>) -> Vec<Row> {
 
     // System views and composite types follow the relations of users.
     let user_rows = source.relations().map(line);
-    user_rows.chain(system::classes(source)).chain(super::types::classes(source)).collect()
+    user_rows.chain(system::classes(source)).chain(super::types::classes(source))
 }
 
 /// A column of a table, index or sequence, for `pg_attribute`.
@@ -124,64 +124,64 @@ pub(crate) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> RowBu
         .int4("attndims", i32::from(matches!(attribute.ty, DataType::Array(_))))
 }
 
-pub(crate) async fn attributes(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let of_relations =
+        source.relations().flat_map(move |relation| relation_attributes(source, relation));
     // The columns of system views and of composite types come first.
-    let mut rows: Vec<Row> =
-        system::attributes(source).chain(super::types::attributes(source)).collect();
-    for relation in source.relations() {
-        source.context.pause_if_spent().await;
-        let oid = relation.oid();
-        // Name, type, NOT NULL, and whether there is a default.
-        let mut add = |number: usize, name: &str, ty: &DataType, flags: (bool, bool)| {
-            let (not_null, has_default) = flags;
-            let generated = None;
-            let attribute_of =
-                Attribute { relation: oid, number, name, ty, not_null, has_default, generated };
-            rows.push(attribute(source, &attribute_of).done());
-        };
-        match relation {
-            // The number of a column is its id plus one. Dropped columns keep their rows.
-            Relation::Table(table) => {
-                for column in &table.columns {
-                    let described = Attribute {
-                        relation: oid,
-                        number: usize::from(column.id) + 1,
-                        name: &column.name,
-                        ty: &column.ty,
-                        not_null: !column.nullable,
-                        has_default: has_stored_default(column)
-                            && !column.follows_domain(&source.catalog),
-                        generated: column.generated,
-                    };
-                    let (ty, modifier) = super::types::declared(&column.ty, column.rules);
-                    rows.push(
-                        attribute(source, &described)
-                            .oid("atttypid", ty)
-                            .int4("atttypmod", modifier)
-                            .inherited_column(&source.catalog, table, column)
-                            .tuned_column(&column.tuning)
-                            .done(),
-                    );
-                }
-                rows.extend(
-                    table
-                        .dropped
-                        .iter()
-                        .map(|column| dropped(source, oid, usize::from(column.id) + 1)),
-                );
-            }
-            Relation::Index(table, at) => {
-                rows.extend(index_attributes(source, table, &table.indexes[*at]))
-            }
-            Relation::View(view) => rows.extend(super::types::view_attributes(source, view)),
-            Relation::Sequence(_) => {
-                add(1, "last_value", &DataType::Int8, (true, false));
-                add(2, "log_cnt", &DataType::Int8, (true, false));
-                add(3, "is_called", &DataType::Bool, (true, false));
-            }
+    system::attributes(source).chain(super::types::attributes(source)).chain(of_relations)
+}
+
+fn relation_attributes<'a>(source: &'a Source<'a>, relation: &'a Relation) -> LazyRows<'a> {
+    match relation {
+        Relation::Table(table) => Box::new(table_attributes(source, table)),
+        Relation::Index(table, at) => {
+            Box::new(index_attributes(source, table, &table.indexes[*at]).into_iter())
+        }
+        Relation::View(view) => Box::new(super::types::view_attributes(source, view)),
+        Relation::Sequence(sequence) => {
+            let columns = [
+                ("last_value", DataType::Int8),
+                ("log_cnt", DataType::Int8),
+                ("is_called", DataType::Bool),
+            ];
+            Box::new(columns.into_iter().zip(1..).map(move |((name, ty), number)| {
+                let described = Attribute {
+                    relation: sequence.oid,
+                    number,
+                    name,
+                    ty: &ty,
+                    not_null: true,
+                    has_default: false,
+                    generated: None,
+                };
+                attribute(source, &described).done()
+            }))
         }
     }
-    rows
+}
+
+/// Returns the rows of `pg_attribute` for a table. The number of a column is its id plus one. Dropped columns keep their rows.
+fn table_attributes(source: &Source<'_>, table: &TableDescriptor) -> impl Iterator<Item = Row> {
+    let present = table.columns.iter().map(move |column| {
+        let described = Attribute {
+            relation: table.oid,
+            number: usize::from(column.id) + 1,
+            name: &column.name,
+            ty: &column.ty,
+            not_null: !column.nullable,
+            has_default: has_stored_default(column) && !column.follows_domain(&source.catalog),
+            generated: column.generated,
+        };
+        let (ty, modifier) = super::types::declared(&column.ty, column.rules);
+        attribute(source, &described)
+            .oid("atttypid", ty)
+            .int4("atttypmod", modifier)
+            .inherited_column(&source.catalog, table, column)
+            .tuned_column(&column.tuning)
+            .done()
+    });
+    let numbers = table.dropped.iter().map(|column| usize::from(column.id) + 1);
+    present.chain(numbers.map(move |number| dropped(source, table.oid, number)))
 }
 
 /// Returns the rows of `pg_attribute` for the keys and the included columns of an index.
@@ -226,22 +226,19 @@ pub(crate) fn default_oid(table: &TableDescriptor, column: u16) -> u32 {
     0x8000_0000 | (table.oid.wrapping_mul(1_601).wrapping_add(column) & 0x7fff_ffff)
 }
 
-pub(crate) fn defaults(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in source.tables_and_views() {
-        for column in table.columns.iter().filter(|column| has_stored_default(column)) {
-            if let Some(text) = definition::default(source.context, table, column, false) {
-                let line = source
-                    .line()
-                    .oid("oid", default_oid(table, column.id))
-                    .oid("adrelid", table.oid)
-                    .int2("adnum", usize::from(column.id) + 1)
-                    .text("adbin", &text);
-                rows.push(line.done());
-            }
-        }
-    }
-    rows
+pub(crate) fn defaults(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.tables_and_views().flat_map(move |table| {
+        table.columns.iter().filter(|column| has_stored_default(column)).filter_map(move |column| {
+            let text = definition::default(source.context, table, column, false)?;
+            let line = source
+                .line()
+                .oid("oid", default_oid(table, column.id))
+                .oid("adrelid", table.oid)
+                .int2("adnum", usize::from(column.id) + 1)
+                .text("adbin", &text);
+            Some(line.done())
+        })
+    })
 }
 
 pub(crate) fn each_index<'a>(
@@ -269,8 +266,8 @@ fn key_numbers<'a>(
     })
 }
 
-pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+pub(crate) fn indexes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         // `indkey` has the key columns, then the included ones.
         let keys =
             key_numbers(table, index).chain(index.options.include.iter().map(|id| attnum(*id)));
@@ -324,14 +321,14 @@ pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .set("indoption", vector(DataType::Int2, options))
             .done()
     };
-    let wanted = |(table, index): &(&Rc<TableDescriptor>, &IndexDescriptor)| {
+    let wanted = move |(table, index): &(&Rc<TableDescriptor>, &IndexDescriptor)| {
         source.wants("indrelid", table.oid) && source.wants("indexrelid", index.oid)
     };
-    each_index(source).filter(wanted).map(line).collect()
+    each_index(source).filter(wanted).map(line)
 }
 
-pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+pub(crate) fn constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         let keys = key_numbers(table, index);
         source
             .line()
@@ -359,7 +356,7 @@ pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let keys = each_index(source).filter(|(_, index)| index.constraint).map(line);
-    keys.chain(checks(source)).collect()
+    keys.chain(checks(source))
 }
 
 fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
@@ -444,6 +441,7 @@ pub(crate) async fn sequences(source: &Source<'_>) -> Result<Vec<Row>, SqlError>
     for sequence in each_sequence(source) {
         let last = if plain { Datum::Null } else { last_value(source, sequence).await? };
         rows.push(line(sequence, last));
+        source.context.tick(source.view.columns.len()).await;
     }
     Ok(rows)
 }
@@ -458,8 +456,8 @@ pub(crate) fn owner(source: &Source<'_>, oid: u32) -> String {
     }
 }
 
-pub(crate) fn tables(source: &Source<'_>) -> Vec<Row> {
-    let line = |table: &Rc<TableDescriptor>| {
+pub(crate) fn tables(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |table: &Rc<TableDescriptor>| {
         source
             .line()
             .text("schemaname", &table.schema)
@@ -469,11 +467,11 @@ pub(crate) fn tables(source: &Source<'_>) -> Vec<Row> {
             .bool("hastriggers", has_triggers(source, table))
             .done()
     };
-    source.tables().filter(|table| table.materialized.is_none()).map(line).collect()
+    source.tables().filter(|table| table.materialized.is_none()).map(line)
 }
 
-pub(crate) fn index_texts(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+pub(crate) fn index_texts(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         source
             .line()
             .text("schemaname", &table.schema)
@@ -482,11 +480,11 @@ pub(crate) fn index_texts(source: &Source<'_>) -> Vec<Row> {
             .text("indexdef", &definition::index(source.context, table, index, true, false))
             .done()
     };
-    each_index(source).map(line).collect()
+    each_index(source).map(line)
 }
 
-pub(crate) async fn views(source: &Source<'_>) -> Vec<Row> {
-    let line = |view: &Rc<ViewDescriptor>| {
+pub(crate) fn views(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |view: &Rc<ViewDescriptor>| {
         source
             .line()
             .text("schemaname", &view.schema)
@@ -495,7 +493,7 @@ pub(crate) async fn views(source: &Source<'_>) -> Vec<Row> {
             .text("definition", &definition::view(source.context, &source.catalog, view, false))
             .done()
     };
-    source.collect(&mut source.views().map(line)).await
+    source.views().map(line)
 }
 
 /// The row of `pg_attribute` for a dropped column. pg_dump requires one for each number.
@@ -511,8 +509,8 @@ fn dropped(source: &Source<'_>, table: u32, number: usize) -> Row {
 }
 
 /// `pg_matviews`
-pub(crate) async fn materialized_views(source: &Source<'_>) -> Vec<Row> {
-    let line = |table: &Rc<TableDescriptor>| {
+pub(crate) fn materialized_views(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |table: &Rc<TableDescriptor>| {
         let materialized = table.materialized.as_ref()?;
         Some(
             source
@@ -529,7 +527,7 @@ pub(crate) async fn materialized_views(source: &Source<'_>) -> Vec<Row> {
                 .done(),
         )
     };
-    source.collect(&mut source.tables().filter_map(line)).await
+    source.tables().filter_map(line)
 }
 
 fn table_class(source: &Source<'_>, line: RowBuilder, table: &TableDescriptor) -> RowBuilder {

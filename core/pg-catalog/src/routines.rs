@@ -5,6 +5,7 @@ use crate::names::{self, scope};
 use crate::row_builder::RowBuilder;
 use crate::rows::Source;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
 use shardforge_parser::ast::ParameterMode;
 use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::authorize::Operation;
@@ -71,8 +72,8 @@ fn mode(mode: ParameterMode) -> (&'static str, &'static str) {
 }
 
 /// The rows of `pg_proc`.
-pub(crate) fn routines(source: &Source<'_>) -> Vec<Row> {
-    let line = |routine: &Rc<RoutineDescriptor>| {
+pub(crate) fn routines(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |routine: &Rc<RoutineDescriptor>| {
         let options = &routine.options;
         let all = &routine.parameters;
         let list = |is_needed: bool, ty, item: fn(&RoutineParameter) -> Datum| {
@@ -133,7 +134,7 @@ pub(crate) fn routines(source: &Source<'_>) -> Vec<Row> {
             )
             .done()
     };
-    source.catalog.routines(source.database).map(line).collect()
+    source.catalog.routines(source.database).map(line)
 }
 
 /// Returns a row of `pg_proc` with the body, the defaults and the hints for the optimizer. `pg_get_expr` shows texts as they are.
@@ -186,8 +187,8 @@ fn each_trigger<'a>(
 }
 
 /// `pg_trigger`
-pub(crate) fn triggers(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, trigger): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
+pub(crate) fn triggers(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, trigger): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
         let arguments: Vec<u8> =
             trigger.arguments.iter().flat_map(|text| text.bytes().chain([0])).collect();
         source
@@ -211,7 +212,7 @@ pub(crate) fn triggers(source: &Source<'_>) -> Vec<Row> {
             .set("tgargs", Datum::Bytea(arguments.into()))
             .done()
     };
-    each_trigger(source).map(line).collect()
+    each_trigger(source).map(line)
 }
 
 fn condition(source: &Source<'_>, table: &TableDescriptor, trigger: &TriggerDescriptor) -> Datum {
@@ -226,8 +227,8 @@ fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
 }
 
 /// The rows of `pg_constraint` for constraint triggers.
-pub(crate) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
-    let line = |(table, trigger): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
+pub(crate) fn trigger_constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(table, trigger): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
         source
             .line()
             .oid("oid", trigger.oid)
@@ -242,15 +243,15 @@ pub(crate) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
             .oid("conrelid", table.oid)
             .done()
     };
-    each_trigger(source).filter(|(_, trigger)| trigger.clauses.is_constraint).map(line).collect()
+    each_trigger(source).filter(|(_, trigger)| trigger.clauses.is_constraint).map(line)
 }
 
 /// `information_schema.triggers`
-pub(crate) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn standard_triggers(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let database = &source.context.facts.database.name;
-    let mut rows = Vec::new();
-    for (table, trigger) in each_trigger(source) {
-        for event in trigger.kind.events().filter(|event| *event != "TRUNCATE") {
+    each_trigger(source).flat_map(move |(table, trigger)| {
+        trigger.kind.events().filter(|event| *event != "TRUNCATE").map(move |event| {
+            work::charge(work::COMPARISON * table.triggers.len() as u64);
             // Triggers with the same event, level and timing fire in the order of their names.
             let earlier = table.triggers.iter().filter(|other| {
                 other.name <= trigger.name
@@ -260,31 +261,28 @@ pub(crate) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
             });
             // Only the owner of the table gets the condition.
             let is_owner = source.permits(Operation::Own, table.oid);
-            rows.push(
-                source
-                    .line()
-                    .text("trigger_catalog", database)
-                    .text("trigger_schema", &table.schema)
-                    .text("trigger_name", &trigger.name)
-                    .text("event_manipulation", event)
-                    .text("event_object_catalog", database)
-                    .text("event_object_schema", &table.schema)
-                    .text("event_object_table", &table.name)
-                    .int4("action_order", earlier.count() as i32)
-                    .set(
-                        "action_condition",
-                        if is_owner { condition(source, table, trigger) } else { Datum::Null },
-                    )
-                    .text("action_statement", &action(source.context, trigger))
-                    .text("action_orientation", trigger.kind.level())
-                    .text("action_timing", trigger.kind.timing())
-                    .set("action_reference_old_table", transition(trigger, 0))
-                    .set("action_reference_new_table", transition(trigger, 1))
-                    .done(),
-            );
-        }
-    }
-    rows
+            source
+                .line()
+                .text("trigger_catalog", database)
+                .text("trigger_schema", &table.schema)
+                .text("trigger_name", &trigger.name)
+                .text("event_manipulation", event)
+                .text("event_object_catalog", database)
+                .text("event_object_schema", &table.schema)
+                .text("event_object_table", &table.name)
+                .int4("action_order", earlier.count() as i32)
+                .set(
+                    "action_condition",
+                    if is_owner { condition(source, table, trigger) } else { Datum::Null },
+                )
+                .text("action_statement", &action(source.context, trigger))
+                .text("action_orientation", trigger.kind.level())
+                .text("action_timing", trigger.kind.timing())
+                .set("action_reference_old_table", transition(trigger, 0))
+                .set("action_reference_new_table", transition(trigger, 1))
+                .done()
+        })
+    })
 }
 
 fn action(context: &ExecContext, trigger: &TriggerDescriptor) -> String {

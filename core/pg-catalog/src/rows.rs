@@ -8,9 +8,13 @@ use crate::sources::{RowSource, row_source};
 use crate::views::{View, view};
 use crate::{derived, security};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::datum::Row;
+
+/// Rows that are computed when they are read.
+pub(crate) type LazyRows<'a> = Box<dyn Iterator<Item = Row> + 'a>;
 
 /// The data from which a view's rows are computed.
 pub(crate) struct Source<'a> {
@@ -27,10 +31,11 @@ impl Source<'_> {
         RowBuilder::new(self.view)
     }
 
-    /// Collects rows, and can pause after each. That is needed if a row binds the query of a view.
+    /// Collects rows. Charges a unit of work for each value, and can pause after each row.
     pub(crate) async fn collect(&self, lines: &mut dyn Iterator<Item = Row>) -> Vec<Row> {
         let mut rows = Vec::new();
         for row in lines {
+            work::charge(row.len() as u64);
             rows.push(row);
             self.context.pause_if_spent().await;
         }
@@ -62,13 +67,13 @@ pub async fn rows(
     let source =
         Source { view, context, catalog: context.catalog()?.unaltered(), database, wanted };
     let rows = match row_source {
-        RowSource::Rows(compute) => compute(&source),
+        RowSource::Rows(compute) => source.collect(&mut compute(&source)).await,
         RowSource::Awaited(compute) => compute(&source).await?,
         RowSource::Query => derived::rows(&source).await?,
         RowSource::Stored { .. } => unreachable!("the executor scans {name}"),
         RowSource::Empty(_) | RowSource::Missing(_) => Vec::new(),
     };
-    Ok(security::complete(&source, rows))
+    Ok(security::complete(&source, rows).await)
 }
 
 /// Returns the rows of a table of `pg_catalog` whose objects no statement creates.
@@ -80,13 +85,9 @@ pub(crate) fn fixed_rows(name: &str, context: &ExecContext) -> Result<Vec<Row>, 
     match view("pg_catalog", name).zip(row_source(name)) {
         Some((view, RowSource::Rows(compute))) => {
             let database = context.facts.database.oid;
-            Ok(compute(&Source {
-                view,
-                context,
-                catalog: context.catalog()?,
-                database,
-                wanted: &[],
-            }))
+            let source =
+                Source { view, context, catalog: context.catalog()?, database, wanted: &[] };
+            Ok(compute(&source).collect())
         }
         Some((_, RowSource::Empty(_))) => Ok(Vec::new()),
         _ => unreachable!("{name} has no fixed rows"), // the callers name their tables in the code

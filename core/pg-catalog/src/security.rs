@@ -9,6 +9,7 @@ use shardforge_base::auth::principal::{Principal, RoleGrant};
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{Rights, SecuredKind};
 use shardforge_base::auth::scram;
+use shardforge_base::work;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::security::{PolicyCondition, RowPolicy, Secured};
@@ -39,10 +40,12 @@ impl Source<'_> {
     /// Whether this view of `information_schema` shows a relation or its column to the role.
     pub(crate) fn shows(&self, oid: u32, column: Option<&str>) -> bool {
         let operation = match (self.view.name, column) {
-            ("columns" | "key_column_usage", Some(name)) => Operation::Column(
-                privilege::OF_COLUMNS,
-                self.catalog.column_number(oid, name).unwrap_or(0),
-            ),
+            ("columns" | "key_column_usage", Some(name)) => {
+                let columns = self.catalog.column_names(oid);
+                work::charge_bytes(size_of_val(columns.as_slice()));
+                let found = columns.iter().find(|(_, column_name)| *column_name == name);
+                Operation::Column(privilege::OF_COLUMNS, found.map_or(0, |(number, _)| *number))
+            }
             ("table_constraints" | "referential_constraints" | "triggers", _) => {
                 Operation::AnyColumn(!privilege::SELECT)
             }
@@ -61,19 +64,19 @@ fn yes(holds: bool) -> Datum {
     Datum::text(if holds { "YES" } else { "NO" })
 }
 
-pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn roles(source: &Source<'_>) -> impl Iterator<Item = Row> {
     // The views of users have short column names, and list only the roles that can log in.
     let is_short = position(source, "usename").is_some();
 
     // Only superusers get the password verifiers, and only in two views.
     let shows_verifiers = matches!(source.view.name, "pg_authid" | "pg_shadow")
         && source.context.authority(&source.catalog).is_superuser();
-    let password = |role: &Principal| match &role.verifier {
+    let password = move |role: &Principal| match &role.verifier {
         _ if !shows_verifiers => Datum::text("********"),
         Some(verifier) => Datum::text(&scram::to_text(verifier)),
         None => Datum::Null,
     };
-    let settings = |role: u32| {
+    let settings = move |role: u32| {
         let role_settings = source
             .catalog
             .settings
@@ -84,7 +87,7 @@ pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
             .collect();
         if texts.is_empty() { Datum::Null } else { Datum::array(DataType::Text, texts) }
     };
-    let line = |role: &Rc<Principal>| {
+    let line = move |role: &Rc<Principal>| {
         let options = &role.options;
         let name = |long, short| if is_short { short } else { long };
         source.line().each(
@@ -112,31 +115,33 @@ pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
             ],
         )
     };
-    source.catalog.principals().filter(|role| role.login || !is_short).map(line).collect()
+    source.catalog.principals().filter(move |role| role.login || !is_short).map(line)
 }
 
-pub(crate) fn enabled_roles(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn enabled_roles(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let authority = source.context.authority(&source.catalog);
     let roles = source.catalog.security.roles.values();
     roles
-        .filter(|role| authority.reaches(role.oid, Reach::Privileges))
-        .map(|role| source.line().text("role_name", &role.name).done())
-        .collect()
+        .filter(move |role| authority.reaches(role.oid, Reach::Privileges))
+        .map(move |role| source.line().text("role_name", &role.name).done())
 }
 
 /// `pg_auth_members`
-pub(crate) fn all_memberships(source: &Source<'_>) -> Vec<Row> {
-    memberships(source, &|_| true)
+pub(crate) fn all_memberships(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    memberships(source, |_| true)
 }
 
-pub(crate) fn applicable_roles(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn applicable_roles(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let authority = source.context.authority(&source.catalog);
-    memberships(source, &|member| authority.reaches(member.oid, Reach::Privileges))
+    memberships(source, move |member| authority.reaches(member.oid, Reach::Privileges))
 }
 
-fn memberships(source: &Source<'_>, is_shown: &dyn Fn(&Principal) -> bool) -> Vec<Row> {
+fn memberships(
+    source: &Source<'_>,
+    is_shown: impl Fn(&Principal) -> bool,
+) -> impl Iterator<Item = Row> {
     let roles = &source.catalog.security.roles;
-    let row = |member: &Principal, grant: &RoleGrant| {
+    let row = move |member: &Principal, grant: &RoleGrant| {
         Some(source.line().each(
             source,
             [
@@ -150,19 +155,19 @@ fn memberships(source: &Source<'_>, is_shown: &dyn Fn(&Principal) -> bool) -> Ve
             ],
         ))
     };
-    let members = roles.values().filter(|role| is_shown(role));
-    members
-        .flat_map(|member| member.options.member_of.iter().filter_map(|grant| row(member, grant)))
-        .collect()
+    let members = roles.values().filter(move |role| is_shown(role));
+    members.flat_map(move |member| {
+        member.options.member_of.iter().filter_map(move |grant| row(member, grant))
+    })
 }
 
 /// `pg_default_acl`
-pub(crate) fn default_privileges(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn default_privileges(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let access_controls = source.catalog.security.access_controls.values();
     access_controls
-        .filter(|access_control| access_control.of.0 == source.database)
+        .filter(move |access_control| access_control.of.0 == source.database)
         .zip(1 << 31..)
-        .filter_map(|(access_control, oid)| {
+        .filter_map(move |(access_control, oid)| {
             let (schema, kind) = access_control.of.2?;
             let role = access_control.of.1;
             let row = source
@@ -177,20 +182,18 @@ pub(crate) fn default_privileges(source: &Source<'_>) -> Vec<Row> {
                 );
             Some(row.done())
         })
-        .collect()
 }
 
 /// `pg_policy` and `pg_policies`
-pub(crate) fn policies(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn policies(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let access_controls = source.catalog.security.access_controls.values();
-    access_controls
-        .filter(|access_control| access_control.of.0 == source.database)
-        .flat_map(|access_control| {
-            access_control.policies.iter().filter_map(|policy| {
+    access_controls.filter(move |access_control| access_control.of.0 == source.database).flat_map(
+        move |access_control| {
+            access_control.policies.iter().filter_map(move |policy| {
                 Some(policy_row(source, source.catalog.table_by_oid(access_control.of.1)?, policy))
             })
-        })
-        .collect()
+        },
+    )
 }
 
 fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) -> Row {
@@ -207,6 +210,8 @@ fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) 
         Datum::text(source.catalog.security.roles.get(role).map_or("public", |role| &role.name))
     };
 
+    let [using, check] = [&policy.using, &policy.check].map(text);
+
     // The list has the columns of both `pg_policy` and `pg_policies`.
     source.line().each(
         source,
@@ -220,8 +225,8 @@ fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) 
                 "polroles",
                 Datum::array(DataType::Oid, policy.roles.iter().copied().map(Datum::Oid).collect()),
             ),
-            ("polqual", text(&policy.using)),
-            ("polwithcheck", text(&policy.check)),
+            ("polqual", using.clone()),
+            ("polwithcheck", check.clone()),
             ("schemaname", Datum::text(&table.schema)),
             ("tablename", Datum::text(&table.name)),
             ("policyname", Datum::text(&policy.name)),
@@ -231,13 +236,13 @@ fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) 
             ),
             ("roles", Datum::array(DataType::Name, policy.roles.iter().map(name).collect())),
             ("cmd", Datum::text(word)),
-            ("qual", text(&policy.using)),
-            ("with_check", text(&policy.check)),
+            ("qual", using),
+            ("with_check", check),
         ],
     )
 }
 
-fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
+async fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
     let catalog = &source.catalog;
     let mut rows = Vec::new();
     let is_listed = |object: &Secured| {
@@ -265,10 +270,11 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
             vec![(0, "")]
         } {
             // A column also has the privileges of its table. Each privilege becomes one row.
-            for item in
-                privilege::merged([catalog.acl(&object, 0), catalog.acl(&object, number)].concat())
-                    .into_iter()
-                    .filter(|item| is_ours(item.grantee) || is_ours(item.grantor))
+            let items = [catalog.acl(&object, 0), catalog.acl(&object, number)].concat();
+            source.context.tick(1 + items.len()).await;
+            for item in privilege::merged(items)
+                .into_iter()
+                .filter(|item| is_ours(item.grantee) || is_ours(item.grantor))
             {
                 rows.extend(privilege::each(item.rights & listed).map(|(bit, _, word)| {
                     source
@@ -297,6 +303,7 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
                         })
                         .collect()
                 }));
+                source.context.tick(source.view.columns.len()).await;
             }
         }
     }
@@ -305,7 +312,7 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
 
 /// Fills the columns for privileges and row-level security. Removes the rows of `information_schema` for relations
 /// and columns that the role cannot use.
-pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
+pub(crate) async fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
     let catalog = &source.catalog;
     let authority = source.context.authority(&source.catalog);
 
@@ -324,10 +331,13 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
     // Remove the rows that the role may not see.
     if source.view.schema == INFORMATION_SCHEMA && !authority.is_superuser() {
         let column = at(&["column_name"]);
-        rows.retain(|row| {
-            relation(row)
-                .is_none_or(|oid| source.shows(oid, column.and_then(|at| row[at].as_str())))
-        });
+        for row in std::mem::take(&mut rows) {
+            let name = column.and_then(|at| row[at].as_str());
+            if relation(&row).is_none_or(|oid| source.shows(oid, name)) {
+                rows.push(row);
+            }
+            source.context.tick(1).await;
+        }
     }
 
     // Find the columns to fill, and those that identify the object of a row.
@@ -338,6 +348,7 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
     let column = at(&["attnum"]);
     let is_database = source.view.name == "pg_database";
     for row in rows.iter_mut().filter(|_| list.or(enabled).is_some()) {
+        source.context.tick(1).await;
         let Some(oid) =
             oid.and_then(|at| row[at].as_i64()?.try_into().ok()).or_else(|| relation(row))
         else {
@@ -371,14 +382,14 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
     rows
 }
 
-pub(crate) fn table_privileges(source: &Source<'_>) -> Vec<Row> {
-    grants(source, SecuredKind::Table, Rights::MAX)
+pub(crate) async fn table_privileges(source: &Source<'_>) -> Vec<Row> {
+    grants(source, SecuredKind::Table, Rights::MAX).await
 }
 
-pub(crate) fn column_privileges(source: &Source<'_>) -> Vec<Row> {
-    grants(source, SecuredKind::Table, privilege::OF_COLUMNS)
+pub(crate) async fn column_privileges(source: &Source<'_>) -> Vec<Row> {
+    grants(source, SecuredKind::Table, privilege::OF_COLUMNS).await
 }
 
-pub(crate) fn routine_privileges(source: &Source<'_>) -> Vec<Row> {
-    grants(source, SecuredKind::Routine, Rights::MAX)
+pub(crate) async fn routine_privileges(source: &Source<'_>) -> Vec<Row> {
+    grants(source, SecuredKind::Routine, Rights::MAX).await
 }

@@ -12,10 +12,10 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::datetime::Zone;
 use shardforge_value::types::interval::Interval;
 
-pub(crate) fn cursors(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn cursors(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let cursors =
         source.context.facts.client_objects().map(|objects| objects.cursors()).unwrap_or_default();
-    let line = |cursor: &std::rc::Rc<shardforge_sql::context::objects::CursorLine>| {
+    let line = move |cursor: std::rc::Rc<shardforge_sql::context::objects::CursorLine>| {
         source
             .line()
             .text("name", &cursor.name)
@@ -26,13 +26,13 @@ pub(crate) fn cursors(source: &Source<'_>) -> Vec<Row> {
             .set("creation_time", Datum::Timestamptz(moment_micros(cursor.created)))
             .done()
     };
-    cursors.iter().map(line).collect()
+    cursors.into_iter().map(line)
 }
 
-pub(crate) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn prepared_statements(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let statements =
         source.context.facts.client_objects().map(|objects| objects.prepared()).unwrap_or_default();
-    let line = |prepared: &std::rc::Rc<shardforge_sql::context::objects::PreparedLine>| {
+    let line = move |prepared: std::rc::Rc<shardforge_sql::context::objects::PreparedLine>| {
         let types = prepared.parameters.iter().map(|ty| Datum::Oid(ty.oid())).collect();
         source
             .line()
@@ -43,7 +43,7 @@ pub(crate) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
             .bool("from_sql", prepared.from_sql)
             .done()
     };
-    statements.iter().map(line).collect()
+    statements.into_iter().map(line)
 }
 
 pub(crate) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
@@ -62,15 +62,16 @@ pub(crate) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row
 }
 
 /// Returns the time zones of the database with their offsets now.
-pub(crate) fn time_zones(source: &Source<'_>) -> Vec<Row> {
-    let row =
-        |name: &String| Some(zone_row(source, &Zone::parse(name).ok()?).text("name", name).done());
-    Zone::names().iter().filter_map(row).collect()
+pub(crate) fn time_zones(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let row = move |name: String| {
+        Some(zone_row(source, &Zone::parse(&name).ok()?).text("name", &name).done())
+    };
+    Zone::names().into_iter().filter_map(row)
 }
 
 /// Returns the abbreviations of time zones that input accepts, with their offsets now.
-pub(crate) fn zone_abbreviations(source: &Source<'_>) -> Vec<Row> {
-    Zone::abbreviations().map(|zone| zone_row(source, &zone).done()).collect()
+pub(crate) fn zone_abbreviations(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    Zone::abbreviations().map(move |zone| zone_row(source, &zone).done())
 }
 
 fn zone_row(source: &Source<'_>, zone: &Zone) -> RowBuilder {

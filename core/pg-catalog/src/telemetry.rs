@@ -44,9 +44,9 @@ pub(crate) async fn statements(source: &Source<'_>) -> Vec<Row> {
     lines
 }
 
-pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn databases(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let services = &source.context.services;
-    let lines = source.catalog.databases().map(|database| {
+    source.catalog.databases().map(move |database| {
         let counters = services
             .common
             .counters
@@ -77,8 +77,7 @@ pub(crate) fn databases(source: &Source<'_>) -> Vec<Row> {
             .into_iter()
             .zip([commits, rollbacks, deadlocks, sessions].into_iter().chain(rows));
         counts.fold(line, |line, (name, count)| line.int8(name, count.cast_signed())).done()
-    });
-    lines.collect()
+    })
 }
 
 /// Returns the rows of `pg_ls_waldir` as three values each. The names have the form of PostgreSQL's, which tools select.

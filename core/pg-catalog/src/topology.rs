@@ -13,13 +13,14 @@ use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_value::datum::Row;
 
-/// Returns the rows if the role may see them.
-fn if_permitted(source: &Source<'_>, rows: impl Iterator<Item = Row>) -> Vec<Row> {
+/// Returns the rows if the role may see them. They are collected, because the topology can change during a pause.
+fn if_permitted(source: &Source<'_>, rows: impl Iterator<Item = Row>) -> std::vec::IntoIter<Row> {
     let authority = source.context.authority(&source.catalog);
-    if authority.reaches(READ_ALL_STATS, Reach::Privileges) { rows.collect() } else { Vec::new() }
+    let is_permitted = authority.reaches(READ_ALL_STATS, Reach::Privileges);
+    if is_permitted { rows.collect() } else { Vec::new() }.into_iter()
 }
 
-pub(crate) fn nodes(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn nodes(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let services = &source.context.services;
     let (topology, reports) = services.config.node_services.topology();
     let node = |(id, record): (NodeId, &NodeRecord)| {
@@ -35,7 +36,7 @@ pub(crate) fn nodes(source: &Source<'_>) -> Vec<Row> {
     if_permitted(source, topology.members().map(node))
 }
 
-pub(crate) fn shards(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn shards(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let services = &source.context.services;
     let (topology, reports) = services.config.node_services.topology();
     let shard = |(id, record): (&ShardId, &ShardRecord)| {
@@ -63,7 +64,7 @@ pub(crate) fn shards(source: &Source<'_>) -> Vec<Row> {
     if_permitted(source, topology.shards.iter().map(shard))
 }
 
-pub(crate) fn alarms(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn alarms(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let services = &source.context.services;
     let alarm = |alarm: &DatabaseError| {
         let line = source.line().text("node", &services.config.node.to_string());
@@ -72,7 +73,7 @@ pub(crate) fn alarms(source: &Source<'_>) -> Vec<Row> {
     if_permitted(source, services.config.node_services.alarms().iter().map(alarm))
 }
 
-pub(crate) fn replicas(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn replicas(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let (topology, _) = source.context.services.config.node_services.topology();
     if_permitted(
         source,

@@ -86,16 +86,15 @@ fn kinds(statistics: &StatisticsObject) -> impl Iterator<Item = (&'static str, &
 }
 
 /// `pg_statistic_ext`
-pub(crate) fn statistics(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in source.tables() {
-        for statistics in &table.tuning.statistics {
+pub(crate) fn statistics(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.tables().flat_map(move |table| {
+        table.tuning.statistics.iter().map(move |statistics| {
             let keys = statistics.columns.iter().map(|id| Datum::Int2(*id as i16 + 1));
             let letters = kinds(statistics)
                 .map(|kind| kind.1)
                 .chain(statistics.expressions.first().map(|_| "e"))
                 .map(Datum::text);
-            let line = source
+            source
                 .line()
                 .oid("oid", statistics.oid)
                 .oid("stxrelid", table.oid)
@@ -107,11 +106,10 @@ pub(crate) fn statistics(source: &Source<'_>) -> Vec<Row> {
                 .oid("stxowner", statistics.owner.unwrap_or(table.owner))
                 .int4("stxstattarget", statistics.target.unwrap_or(-1))
                 .set("stxkeys", Datum::array(DataType::Int2, keys.collect()))
-                .set("stxkind", Datum::array(DataType::InternalChar, letters.collect()));
-            rows.push(line.done());
-        }
-    }
-    rows
+                .set("stxkind", Datum::array(DataType::InternalChar, letters.collect()))
+                .done()
+        })
+    })
 }
 
 fn statistics_object<'a>(

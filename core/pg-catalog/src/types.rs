@@ -72,6 +72,7 @@ pub(crate) fn view_rules(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Rc<V
     {
         return known;
     }
+    super::definition::charge_query(view);
     let table =
         view_as_table(view, &WithSystemViews(super::scope(source.context, &source.catalog)));
     let Ok(table) = table else { return Rc::new(vec![TypeRules::default(); view.columns.len()]) };
@@ -81,9 +82,12 @@ pub(crate) fn view_rules(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Rc<V
 }
 
 /// Returns the rows of `pg_attribute` for a view.
-pub(crate) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for (at, (column, rules)) in view.columns.iter().zip(&*view_rules(source, view)).enumerate() {
+pub(crate) fn view_attributes(
+    source: &Source<'_>,
+    view: &Rc<ViewDescriptor>,
+) -> impl Iterator<Item = Row> {
+    let rules = view_rules(source, view);
+    view.columns.iter().take(rules.len()).enumerate().map(move |(at, column)| {
         let view_attribute = Attribute {
             relation: view.oid,
             number: at + 1,
@@ -93,12 +97,11 @@ pub(crate) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) ->
             has_default: view.settings.defaults.contains_key(&at),
             generated: None,
         };
-        let (ty, modifier) = declared(&column.ty, *rules);
+        let (ty, modifier) = declared(&column.ty, rules[at]);
         let line =
             attribute(source, &view_attribute).oid("atttypid", ty).int4("atttypmod", modifier);
-        rows.push(line.collated(view.settings.collations.get(&at).copied()).done());
-    }
-    rows
+        line.collated(view.settings.collations.get(&at).copied()).done()
+    })
 }
 
 /// Begins the row of a type whose values are those of `ty`.
@@ -155,72 +158,56 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> RowBuil
         .oid("typcollation", collation)
 }
 
-pub(crate) fn types(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn types(source: &Source<'_>) -> impl Iterator<Item = Row> {
     let scope = super::scope(source.context, &source.catalog);
-    let mut rows = Vec::new();
 
-    // Add the built-in types and those of the installed extensions.
-    for oid in
-        TYPES.iter().flat_map(|ty| [ty.oid, ty.array_oid]).filter(|oid| source.wants("oid", *oid))
-    {
-        let schema = if extension_of(oid).is_some() {
-            scope.extension_schema(oid)
-        } else {
-            Some("pg_catalog")
-        };
-        rows.extend(
-            DataType::from_oid(oid, -1)
-                .filter(|ty| source.wants_name("typname", &ty.typname()))
-                .zip(schema)
-                .map(|(ty, schema)| line(source, &ty, schema, SUPERUSER_OID).done()),
-        );
-    }
+    // The built-in types and those of the installed extensions come first.
+    let oids = TYPES.iter().flat_map(|ty| [ty.oid, ty.array_oid]);
+    let built_in = oids.filter(move |oid| source.wants("oid", *oid)).filter_map(move |oid| {
+        let schema =
+            if extension_of(oid).is_some() { scope.extension_schema(oid)? } else { "pg_catalog" };
+        let ty =
+            DataType::from_oid(oid, -1).filter(|ty| source.wants_name("typname", &ty.typname()))?;
+        Some(line(source, &ty, schema, SUPERUSER_OID).done())
+    });
 
-    // Add the row types of system views and of relations.
-    rows.extend(of_system_views(source));
-    for relation in source.relations() {
-        let Some(ty) = source.catalog.row_type(relation.oid()) else { continue };
-        rows.extend(
+    // The row types of system views and of relations follow.
+    let of_relations = source.relations().filter_map(move |relation| {
+        let ty = source.catalog.row_type(relation.oid())?;
+        Some(
             [ty.clone(), DataType::array_of(ty)]
                 .map(|ty| line(source, &ty, relation.schema(), relation.owner()).done()),
-        );
-    }
+        )
+    });
 
-    // Add the standard domains and the user-defined types.
-    let is_wanted = |known: &&UserType| {
+    // The standard domains and the user-defined types are the last.
+    let is_wanted = move |known: &&UserType| {
         let definition = &known.descriptor.definition;
         source.wants("oid", definition.oid) || source.wants("oid", definition.array_oid)
     };
-    source
-        .catalog
-        .standard_domains()
-        .iter()
-        .chain(source.catalog.types(source.database))
-        .filter(is_wanted)
-        .for_each(|known| rows.extend(user_type(source, known)));
-    rows
+    let defined =
+        source.catalog.standard_domains().iter().chain(source.catalog.types(source.database));
+    let defined = defined.filter(is_wanted).flat_map(move |known| user_type(source, known));
+    built_in.chain(of_system_views(source)).chain(of_relations.flatten()).chain(defined)
 }
 
 /// Returns the rows for the row types of the system views and for their arrays.
-fn of_system_views(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for view in super::views::all() {
+fn of_system_views(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    super::views::all().iter().flat_map(move |view| {
         let oid = view.type_oid();
         // No column depends on the fields.
         let ty =
             || DataType::Row(RowType::of_relation(oid, view.schema, view.name, Vec::new()).into());
-        if source.wants("oid", oid) && source.wants_name("typname", view.name) {
-            rows.push(
-                line(source, &ty(), view.schema, SUPERUSER_OID).oid("typrelid", view.oid).done(),
-            );
-        }
-        if source.wants("oid", oid | shardforge_value::types::record::RELATION_ARRAYS)
-            && source.wants_name("typname", &format!("_{}", view.name))
-        {
-            rows.push(line(source, &DataType::array_of(ty()), view.schema, SUPERUSER_OID).done());
-        }
-    }
-    rows
+        let wants_row = source.wants("oid", oid) && source.wants_name("typname", view.name);
+        let wants_array = source
+            .wants("oid", oid | shardforge_value::types::record::RELATION_ARRAYS)
+            && source.wants_name("typname", &format!("_{}", view.name));
+        let row = wants_row
+            .then(|| line(source, &ty(), view.schema, SUPERUSER_OID).oid("typrelid", view.oid));
+        let array = wants_array
+            .then(|| line(source, &DataType::array_of(ty()), view.schema, SUPERUSER_OID));
+        row.into_iter().chain(array).map(RowBuilder::done)
+    })
 }
 
 /// Returns the rows of a user-defined type and of the type of its arrays.
@@ -332,8 +319,8 @@ pub(crate) fn domain_checks(
 }
 
 /// The rows of `pg_constraint` for domains.
-pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
-    let line = |(known, check): (&UserType, &CheckDescriptor)| {
+pub(crate) fn constraints(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |(known, check): (&UserType, &CheckDescriptor)| {
         let definition = &known.descriptor.definition;
         source
             .line()
@@ -346,7 +333,7 @@ pub(crate) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .bool("conislocal", true)
             .done()
     };
-    domain_checks(&source.catalog, source.database).map(line).collect()
+    domain_checks(&source.catalog, source.database).map(line)
 }
 
 /// Returns the definition of a domain's constraint.
@@ -371,39 +358,36 @@ pub(crate) fn check_definition(
 }
 
 /// `pg_range`
-pub(crate) fn ranges(source: &Source<'_>) -> Vec<Row> {
-    let line = |ty: &DataType| {
+pub(crate) fn ranges(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    let line = move |ty: &DataType| {
         let family = ty.range_family().filter(|family| family.range == *ty)?;
         let class = OperatorClass::default_of("btree", &family.bound).map_or(0, |class| class.oid);
         let line = source.line().oid("rngtypid", ty.oid()).oid("rngsubtype", family.bound.oid());
         Some(line.oid("rngmultitypid", family.multirange.oid()).oid("rngsubopc", class))
     };
-    let defined = source.catalog.types(source.database).filter_map(|known| {
+    let defined = source.catalog.types(source.database).filter_map(move |known| {
         let TypeShape::Range(range) = &known.descriptor.shape else { return None };
         let line = line(&known.ty)?.oid("rngsubtype", range.domain.unwrap_or(range.bound.oid()));
         Some(line.oid("rngcollation", range.collation).oid("rngsubdiff", range.difference))
     });
     RANGES
         .iter()
-        .filter_map(|range_oids| line(&DataType::compound(range_oids[0])))
+        .filter_map(move |range_oids| line(&DataType::compound(range_oids[0])))
         .chain(defined)
         .map(RowBuilder::done)
-        .collect()
 }
 
-pub(crate) fn labels(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for known in source.catalog.types(source.database) {
+pub(crate) fn labels(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.catalog.types(source.database).flat_map(move |known| {
         let definition = &known.descriptor.definition;
-        for (at, label) in definition.labels.iter().enumerate() {
-            let line = source
+        definition.labels.iter().enumerate().map(move |(at, label)| {
+            source
                 .line()
                 .oid("oid", label.oid)
                 .oid("enumtypid", definition.oid)
                 .set("enumsortorder", Datum::Float4((at + 1) as f32))
-                .text("enumlabel", &label.text);
-            rows.push(line.done());
-        }
-    }
-    rows
+                .text("enumlabel", &label.text)
+                .done()
+        })
+    })
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::{budget, limit, work};
 use shardforge_core::sql::protocol::ClientRequest;
+use shardforge_core::view_sources;
 
 use crate::harness::{Client, World, new_replies};
 
@@ -519,6 +520,61 @@ fn a_system_view_pauses_between_the_views_that_it_binds() {
         let turn = world.longest_turn;
         let all = work::total() - before;
         assert!(2 * turn < all, "{name}: a turn of {turn} of {all} units");
+    }
+}
+
+/// Creates the table `wide` with so many expressions of each kind, as an ordinary role that the session keeps.
+fn create_wide_table(world: &mut World, client: &Client, count: usize) {
+    let columns = "g# int generated always as (a + #) stored, d# int default 1 + # check (d# < a)";
+    let each = |statement| repeated(statement, "; ", count / 2);
+    for sql in [
+        "create role plain; grant create on schema public to plain; set role plain".to_owned(),
+        "create function f() returns trigger language plpgsql as 'begin return new; end'"
+            .to_owned(),
+        format!("create table wide (a int, {})", repeated(columns, ", ", count)),
+        repeated("create index on wide ((a + #)) where a < #", "; ", count / 5),
+        each("create policy p# on wide using (a < #)"),
+        each(
+            "create trigger t# after insert on wide for each row when (new.a < #) execute function f()",
+        ),
+    ] {
+        let replies = world.query(client, &sql);
+        assert!(!replies.contains("ERROR"), "{replies}");
+    }
+}
+
+#[test]
+fn each_system_view_pauses_between_the_expressions_of_a_wide_table() {
+    let (mut world, client) = start();
+    create_wide_table(&mut world, &client, 80);
+    for (view, _) in view_sources() {
+        (world.is_work_timed, world.longest_turn) = (true, 0);
+        let name = format!("{}.{}", view.schema, view.name);
+        let replies = world.query(&client, &format!("select count(*) from {name}"));
+        assert!(
+            replies.ends_with("SELECT 1\n") || replies.starts_with("ERROR 42501"),
+            "{name}: {replies}"
+        );
+        assert!(world.longest_turn < 35_000, "{name}: a turn of {} units", world.longest_turn);
+    }
+}
+
+#[test]
+fn pg_get_expr_prints_few_expressions_of_a_wide_table() {
+    let (mut world, client) = start();
+    create_wide_table(&mut world, &client, 30);
+    world.query(&client, "alter table wide add large int8 default 2 * 3");
+    for (text, shown) in [
+        ("(a + 29)", "a + 29"),
+        ("(1 + 29)", "1 + 29"),
+        ("(2 * 3)", "(2 * 3)"),
+        ("x", "x"),
+        ("(a+1)", "(a+1)"),
+    ] {
+        let before = work::total();
+        let sql = format!("select pg_get_expr('{text}', 'wide'::regclass, true)");
+        assert_eq!(world.query(&client, &sql), format!("{shown}\nSELECT 1\n"));
+        assert!(work::total() - before < 8_000, "{text}: {} units", work::total() - before);
     }
 }
 

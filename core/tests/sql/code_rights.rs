@@ -493,20 +493,18 @@ fn confined_code_has_no_access_to_the_session_of_its_caller() {
         create function m.obey() returns int language plpgsql as $$ begin
             execute format((table m.orders), pg_my_temp_schema()::regnamespace); return 1; end $$;
         create materialized view m.obeyed as select m.obey(); reset role");
-    // The query of a materialized view cannot change the catalog at all.
-    for (sql, states) in [
-        ("create temp table u ()", ["0A000", "42501"]),
-        ("create table %s.u ()", ["0A000", "42501"]),
-        ("create domain pg_temp.u int", ["0A000", "42501"]),
-        ("set shardforge.confine_code = off", ["42501"; 2]),
-        ("fetch c", ["34000"; 2]),
-        ("execute p", ["26000"; 2]),
+    for (sql, state) in [
+        ("create temp table u ()", "42501"),
+        ("create table %s.u ()", "42501"),
+        ("create domain pg_temp.u int", "42501"),
+        ("set shardforge.confine_code = off", "42501"),
+        ("fetch c", "34000"),
+        ("execute p", "26000"),
     ] {
-        let paths = [
+        for path in [
             "refresh materialized view m.obeyed",
             "set shardforge.confine_code = on; set role m; select m.obey()",
-        ];
-        for (path, state) in paths.into_iter().zip(states) {
+        ] {
             let replies = scene.value(&format!("update m.orders set sql = '{sql}'; {path}"));
             assert!(replies.contains(state), "{sql}: {replies}");
         }

@@ -124,6 +124,8 @@ async fn fill(
     plan: Option<&Rc<Planned>>,
     context: &Rc<ExecContext>,
 ) -> Result<u64, SqlError> {
+    // The volatile functions of the query may write.
+    context.nesting.allows_writes.set(true);
     let owners = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
     let types = table.columns.iter().map(|column| column.ty.oid());
     let plan = match plan {

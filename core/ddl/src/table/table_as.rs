@@ -71,6 +71,8 @@ pub(crate) async fn fill(
     context: &Rc<ExecContext>,
 ) -> Result<u64, SqlError> {
     let access = Rc::new(TableAccess::new(Rc::clone(table)));
+    // A routine of the query must not change the definition of the table that is being filled.
+    context.nesting.tables.borrow_mut().push(table.id);
     let mut cursor = Cursor::start(planned, context).await?;
     let mut writer = TableWriter::new(context, access);
     let mut count = 0u64;
@@ -82,6 +84,7 @@ pub(crate) async fn fill(
         context.note_progress(rows.len());
     }
     writer.finish().await?;
+    context.nesting.tables.borrow_mut().retain(|id| *id != table.id);
     Ok(count)
 }
 

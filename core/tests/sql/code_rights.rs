@@ -278,6 +278,50 @@ fn a_confined_superuser_writes_with_its_privileges_and_the_rights_of_the_owner()
 }
 
 #[test]
+fn the_role_of_a_confined_statement_lends_its_rights_only_to_code_that_it_uses() {
+    let mut scene = Scene::new();
+    scene.run("create schema other authorization other; grant usage on schema m, other to public; set role m;
+        create function m.user_name() returns text language plpgsql as 'begin return current_user; end';
+        create function m.shared() returns text language plpgsql as 'begin return current_user; end';
+        create type m.mood as enum ('calm'); create table m.moods as select 'calm'::m.mood;
+        create function m.shown(m.mood) returns text language plpgsql as 'begin return current_user; end';
+        create cast (m.mood as text) with function m.shown as assignment;
+        create domain m.probe as int check (1 / (current_user <> 'other')::int = 1);
+        create table m.names (name text default current_user);
+        set role other;
+        create table other.names (name text default m.shared()); create view other.one as select 1;
+        create function other.calling() returns text language plpgsql as 'begin return m.user_name(); end';
+        create view other.asking as select query_to_xml('select m.user_name()', true, true, '')::text;
+        reset role;
+        create function relay() returns text language plpgsql as 'begin return m.user_name(); end';
+        create function store() returns text language plpgsql as
+            'declare stored text; begin insert into m.names default values returning name into stored; return stored; end';
+        grant all on m.names to other; set shardforge.confine_code = on");
+
+    // The superuser has chosen this code. PUBLIC has no name.
+    for sql in [
+        "select m.user_name() from other.one",
+        "select relay() from other.one",
+        "select store() from other.one",
+        "insert into other.names select m.user_name() returning name",
+        "insert into other.names table m.moods returning name",
+    ] {
+        assert_eq!(scene.value(sql).lines().next().unwrap_or(""), "", "{sql}");
+    }
+    scene.run("select 1::m.probe from other.one");
+    // The view must not get the rights of m either.
+    assert!(scene.value("table other.asking").contains("<user_name></user_name>"));
+
+    // The role has chosen this code.
+    for sql in [
+        "insert into other.names default values returning name",
+        "select other.calling() from other.one",
+    ] {
+        assert_eq!(scene.value(sql).lines().next(), Some("other"), "{sql}");
+    }
+}
+
+#[test]
 fn code_with_the_rights_of_public_defines_nothing() {
     let mut scene = Scene::new();
     scene.run("create view theirs as select 1; alter view theirs owner to other; set role m; grant usage, create on schema m to public;

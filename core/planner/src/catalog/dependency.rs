@@ -205,6 +205,14 @@ impl Catalog {
         all
     }
 
+    /// Whether the definition of an object of `role` names the object `oid`.
+    pub fn is_used_by(&self, database: u32, oid: u32, role: u32) -> bool {
+        let edges = self.graph.on(database, &Referenced::Named(oid));
+        let mut users =
+            edges.iter().filter_map(|edge| self.secured(database, edge.dependent.whole_oid()));
+        users.any(|user| user.owner == role)
+    }
+
     /// Returns the dependencies on the built-in members of an extension.
     fn users_of_members(&self, extension: &ExtensionDescriptor) -> Vec<Dependency> {
         let [first, last] = [0, FIRST_USER_OID - 1].map(Referenced::Named);

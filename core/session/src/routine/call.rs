@@ -156,9 +156,9 @@ pub(super) async fn call(
             Box::pin(super::aggregate::compute(oid, steps, &args, context)).await
         };
         // Its steps can be built-in functions.
-        return match context.withholds_rights(&catalog, routine.owner) {
-            true => Box::pin(as_code_of(routine.owner, &catalog, context, compute)).await,
-            false => compute(context).await,
+        return match context.role_for_code(&catalog, oid, routine.owner) {
+            role @ Some(_) => Box::pin(run_as(role, &catalog, context, compute)).await,
+            None => compute(context).await,
         };
     }
     if let (RoutineForm::Constructor, DataType::Range(ty)) = (&routine.form, &routine.returns) {
@@ -194,7 +194,7 @@ pub(super) async fn call(
     if options.is_procedure
         && options.is_plpgsql
         && !options.security_definer
-        && !context.withholds_rights(&catalog, routine.owner)
+        && context.role_for_code(&catalog, oid, routine.owner).is_none()
         && !options.has_settings()
     {
         frame.control = context.nesting.control.take();
@@ -363,21 +363,22 @@ async fn default_value(oid: u32, position: u32, context: &ExecContext) -> Result
         && let Some(default) = &parameter.default
     {
         let bind = |names: &dyn Names| Ok(bind_parameter_default(default, parameter, names)?.0);
-        return stored_value(key, routine.owner, bind, &[], context).await;
+        return stored_value(key, oid, routine.owner, bind, &[], context).await;
     }
     if let Some(known) = catalog.type_by_oid(oid)
         && let TypeShape::Domain(domain) = &known.descriptor.shape
         && let Some(default) = &domain.default
     {
         let bind = |names: &dyn Names| bind_default(default, &domain.base, "", names);
-        return stored_value(key, known.descriptor.owner, bind, &[], context).await;
+        return stored_value(key, oid, known.descriptor.owner, bind, &[], context).await;
     }
     Err(SqlError::serialization("a default has been dropped"))
 }
 
-/// Evaluates a stored expression of `owner` for a row. The catalog keeps its bound form under `key`.
+/// Evaluates a stored expression of an object for a row. The catalog keeps its bound form under `key`.
 pub(super) async fn stored_value(
     key: (u32, u32),
+    object: u32,
     owner: u32,
     bind: impl FnOnce(&dyn Names) -> Result<Expr, SqlError>,
     row: &[Datum],
@@ -404,19 +405,19 @@ pub(super) async fn stored_value(
     let evaluate = async |context: &ExecContext| {
         StackChecked(Box::pin(Evaluator::of(context).value(&bound, row))).await
     };
-    as_code_of(owner, &catalog, caller, evaluate).await
+    run_as(caller.role_for_code(&catalog, object, owner), &catalog, caller, evaluate).await
 }
 
-/// Runs code of `owner` that has no frame. It runs as that role if the caller withholds its rights.
-async fn as_code_of(
-    owner: u32,
+/// Runs code that has no frame, confined to `role`. Without a role it has the rights of its caller.
+async fn run_as(
+    role: Option<u32>,
     catalog: &Catalog,
     caller: &ExecContext,
     code: impl AsyncFnOnce(&ExecContext) -> Result<Datum, SqlError>,
 ) -> Result<Datum, SqlError> {
-    let context = match caller.withholds_rights(catalog, owner) {
-        true => caller.as_owner(catalog, owner),
-        false => caller.child(Rc::from([])),
+    let context = match role {
+        Some(role) => caller.as_owner(catalog, role),
+        None => caller.child(Rc::from([])),
     };
     let writes = caller.open.txn.write_count();
     context.nesting.allows_writes.set(true);
@@ -560,7 +561,9 @@ async fn restrict(
             Ok(bind_stored(&check.expr, StoredKind::Check(&table), names)?.0)
         };
         let row = std::slice::from_ref(&value);
-        if stored_value((check.oid, 0), ty.owner, bind, row, context).await? == Datum::Bool(false) {
+        let outcome =
+            stored_value((check.oid, 0), ty.definition.oid, ty.owner, bind, row, context).await?;
+        if outcome == Datum::Bool(false) {
             let error = violation(
                 sqlstate::CHECK_VIOLATION,
                 format!(

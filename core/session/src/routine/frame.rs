@@ -226,11 +226,14 @@ impl CallFrame {
         }
         let options = &routine.options;
 
-        // Switch to the owner for SECURITY DEFINER, or if the caller withholds its rights.
-        if self.context.withholds_rights(catalog, routine.owner) {
-            self.context.derive(|security| security.with_owner(catalog, routine.owner).confined());
-        } else if options.security_definer {
-            self.context.derive(|security| security.with_owner(catalog, routine.owner));
+        // Switch the role for SECURITY DEFINER, or if the caller withholds its rights.
+        let limited_role = self.context.role_for_code(catalog, routine.oid, routine.owner);
+        let is_withheld = limited_role.is_some_and(|role| role != self.context.facts.user.oid);
+        if let Some(role) = options.security_definer.then_some(routine.owner).or(limited_role) {
+            self.context.derive(|security| {
+                let security = security.with_owner(catalog, role);
+                if is_withheld { security.confined() } else { security }
+            });
         }
 
         // Only a volatile routine can write, and it reads the newest writes of its transaction.

@@ -40,7 +40,7 @@ pub(super) async fn applies(due: &TriggerEvent, context: &ExecContext) -> Result
     let row = [&due.old, &due.new].map(|row| row.clone().unwrap_or_else(nulls)).concat();
     let bind = |names: &dyn Names| Ok(bind_stored(stored, StoredKind::Trigger(table), names)?.0);
     let key = (trigger.oid, table.version);
-    Ok(stored_value(key, table.owner, bind, &row, context).await? == Datum::Bool(true))
+    Ok(stored_value(key, table.oid, table.owner, bind, &row, context).await? == Datum::Bool(true))
 }
 
 /// Returns the values of NEW and OLD.

@@ -54,6 +54,8 @@ pub struct SecurityContext {
     has_fixed_role: bool,
     /// The role for which it does so, if that role has not called a routine of the owner. It receives the errors.
     pub caller: Option<u32>,
+    /// Whether the role runs the statement of a confined superuser. That superuser, and not the role, may have chosen a call.
+    pub(super) is_stand_in: bool,
     /// Each compartment has its own cursors, descriptors and advisory locks.
     pub compartment: Compartment,
     /// Whether the node runs its own statements with the rights of a superuser. They must call no routine.
@@ -72,6 +74,7 @@ impl SecurityContext {
             roles: SessionRoles::of(login),
             has_fixed_role: false,
             caller: None,
+            is_stand_in: false,
             compartment: None,
             refuses_routines: false,
             applier: None,
@@ -144,12 +147,18 @@ impl SecurityContext {
 
     /// Returns the context of code that runs as its owner. That code cannot change the role.
     pub fn with_owner(self, catalog: &Catalog, owner: u32) -> Self {
-        Self { has_fixed_role: true, applier: None, ..self.with_user(principal_of(catalog, owner)) }
+        let security = self.with_user(principal_of(catalog, owner));
+        Self { has_fixed_role: true, is_stand_in: false, applier: None, ..security }
     }
 
     /// Returns the context confined to its role.
     pub fn confined(self) -> Self {
         Self { compartment: Some(self.user.oid), ..self }
+    }
+
+    /// Returns the context whose role runs the statement of a confined superuser.
+    pub(super) fn standing_in(self) -> Self {
+        Self { is_stand_in: true, ..self }
     }
 
     /// Returns the context for work that a statement with another context causes.

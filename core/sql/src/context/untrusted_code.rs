@@ -2,6 +2,7 @@
 //!
 //! Such code is either called, or a part of a statement. Called code gets the context of its owner. A statement with such a
 //! part is authorized for its caller, and then runs in that context as a whole. So no function has to ask whose code calls it.
+//! The role of such a statement *stands in* for the superuser. It lends its own rights only to code that its objects use.
 //! See `docs/decisions/1150-one-security-context.md`.
 
 use std::collections::BTreeSet;
@@ -9,7 +10,7 @@ use std::rc::Rc;
 
 use super::authority::PlanAccess;
 use super::execution::ExecContext;
-use super::security::principal_of;
+use super::security::{SecurityContext, principal_of};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::authorize::{Authority, Operation, Requirement};
@@ -18,11 +19,35 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::plan::Plan;
 
 impl ExecContext {
-    /// Whether code of `owner` runs as that role, and not as the current one.
-    pub fn withholds_rights(&self, catalog: &Catalog, owner: u32) -> bool {
-        self.facts.is_confined()
-            && self.authority(catalog).is_superuser()
-            && !self.is_trusted(catalog, owner)
+    /// Returns the role that runs the called code of an object: a routine, a domain or a table. Returns `None` if the code
+    /// keeps this context.
+    pub fn role_for_code(&self, catalog: &Catalog, object: u32, owner: u32) -> Option<u32> {
+        if !self.facts.is_confined() {
+            return None;
+        }
+        let user = self.facts.user.oid;
+        let is_chosen =
+            || owner == user || catalog.is_used_by(self.facts.database.oid, object, user);
+        if self.facts.is_stand_in && is_chosen() {
+            return Some(user);
+        }
+        self.role_for_owner(catalog, owner)
+    }
+
+    /// Returns the role that runs code of `owner` which a confined superuser may have chosen. Returns `None` if that is the
+    /// current role.
+    fn role_for_owner(&self, catalog: &Catalog, owner: u32) -> Option<u32> {
+        if !self.withholds_rights(catalog) || self.is_trusted(catalog, owner) {
+            return None;
+        }
+        // A stand-in can have chosen the code too, in the text of a query. So neither role may get the rights of the other.
+        let role = if self.facts.is_stand_in { privilege::EVERY_ROLE } else { owner };
+        Some(role).filter(|_| owner != self.facts.user.oid)
+    }
+
+    /// Whether the current role is a confined superuser, or stands in for one.
+    fn withholds_rights(&self, catalog: &Catalog) -> bool {
+        self.facts.is_stand_in || self.facts.is_confined() && self.authority(catalog).is_superuser()
     }
 
     /// Fails with 42501 in code that has only the rights of PUBLIC. PUBLIC can own nothing, and its OID also stands for all roles.
@@ -57,8 +82,8 @@ impl ExecContext {
         catalog: &Catalog,
         table: &Rc<TableDescriptor>,
     ) -> Option<Rc<Self>> {
-        let owner = self.code_owner(catalog, table);
-        self.withholds_rights(catalog, owner).then(|| self.replaced_by(catalog, owner))
+        let role = self.role_for_owner(catalog, self.code_owner(catalog, table))?;
+        Some(self.replaced_by(catalog, role))
     }
 
     /// Returns the context that replaces this one for an authorized plan, if it needs one.
@@ -84,7 +109,7 @@ impl ExecContext {
         access: &PlanAccess,
     ) -> Result<Option<Rc<Self>>, SqlError> {
         let catalog = &*self.catalog()?;
-        if !self.authority(catalog).is_superuser() {
+        if !self.withholds_rights(catalog) {
             return Ok(None);
         }
 
@@ -102,7 +127,8 @@ impl ExecContext {
             .filter(|table| catalog.view_by_oid(table.oid).is_none())
             .map(|table| self.code_owner(catalog, table))
             .filter(is_untrusted);
-        let Some(role) = common_role(writers.chain(readers.iter().copied())) else {
+        let owner = common_role(writers.chain(readers.iter().copied()));
+        let Some(role) = owner.and_then(|owner| self.role_for_owner(catalog, owner)) else {
             return Ok(None);
         };
 
@@ -154,6 +180,7 @@ impl ExecContext {
     /// Returns a context that runs the statement of this one, confined to a role.
     fn replaced_by(self: &Rc<Self>, catalog: &Catalog, role: u32) -> Rc<Self> {
         let mut context = self.as_owner(catalog, role);
+        context.derive(SecurityContext::standing_in);
         context.parameters = Rc::clone(&self.parameters);
         context.nesting.is_read_only = self.nesting.is_read_only;
         context.nesting.allows_writes.set(self.nesting.allows_writes.get());

@@ -6,7 +6,7 @@ use super::context::EvalContext;
 use super::evaluation::eval;
 use super::tree::Expr;
 use crate::datum::Datum;
-use crate::functions::{self, Volatility};
+use crate::functions::{self, BindHook, Volatility};
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::dimensions::stacked_type;
@@ -160,7 +160,10 @@ impl Expr {
 fn is_immutable(expr: &Expr) -> bool {
     match expr {
         Expr::Call { function, .. } => {
-            functions::by_id(*function).is_some_and(|def| def.volatility == Volatility::Immutable)
+            // A function that casts its arguments to text is stable only because of these casts, which are its children.
+            functions::by_id(*function).is_some_and(|def| {
+                def.volatility == Volatility::Immutable || def.hook == Some(BindHook::CastToText)
+            })
         }
         Expr::Quantified { test, .. } => test.is_indexable(),
         Expr::Cast { expr, from, to, .. } => {

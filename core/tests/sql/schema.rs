@@ -25,6 +25,19 @@ fn tables_come_and_go() {
 }
 
 #[test]
+fn the_sequence_of_an_identity_column_has_the_schema_of_its_table() {
+    let mut world = World::new();
+    let client = world.client();
+    let mut create = |table: &str, sequence: &str| {
+        let column = format!("id int generated always as identity (sequence name {sequence})");
+        world.query(&client, &format!("create table {table} ({column})"))
+    };
+    assert!(create("t", "other.s").starts_with("ERROR 55000"));
+    assert_eq!(create("t", "public.s"), "CREATE TABLE\n");
+    assert_eq!(create("pg_temp.u", "pg_temp.s"), "CREATE TABLE\n");
+}
+
+#[test]
 fn a_rollback_undoes_schema_changes() {
     let mut world = World::new();
     let client = world.client();

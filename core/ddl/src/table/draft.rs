@@ -27,6 +27,7 @@ use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::temporary::{PG_TEMP, is_temporary};
 use shardforge_sql::store::rows;
 use shardforge_value::types::DataType;
 
@@ -238,6 +239,13 @@ impl<'a> Draft<'a> {
         let taken: Vec<_> = self.sequences.iter().map(|s| s.name.clone()).collect();
 
         let schema = &self.table.schema;
+        if let Some(given) = options.name.as_ref().and_then(|name| name.schema())
+            && given.text != *schema
+            && !(given.text == PG_TEMP && is_temporary(schema))
+        {
+            let message = "sequence must be in same schema as table it is linked to";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         let name = match &options.name {
             Some(name) => name.name().text.clone(),
             None => names::choose(

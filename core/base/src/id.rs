@@ -59,7 +59,8 @@ pub const SYSTEM_SHARD: ShardId = ShardId(0);
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub struct NodeId(pub u32);
 
-const MACHINES: u32 = 1 << 24;
+/// All machine numbers are below this one.
+pub const MACHINES: u32 = 1 << 24;
 
 impl NodeId {
     /// Returns the first node of a machine. Operators use the machine number, from 1 to 16,777,215.

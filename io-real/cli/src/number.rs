@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use shardforge_client::ClientError;
+use shardforge_core::base::id::MACHINES;
 use shardforge_core::node::admin::ReserveNumber;
 
 use crate::exit::{Exit, fail};
@@ -19,8 +20,8 @@ use shardforge_io_real::tcp::Tcp;
 const PATIENCE: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Returns the number in the data directory, or else that of the only node certificate in a folder without the
-/// authority's key.
+/// Returns this node's number: that of its data directory, or else that of the only `node-N.key` among its certificates.
+/// A folder with `ca.key` issues certificates, so a key in it may be another node's.
 pub(crate) fn known(settings: &Settings) -> Option<u32> {
     DataDirectory::owner(&settings.data).or_else(|| {
         let folder = settings.security.certificate_directory.as_ref();
@@ -29,7 +30,7 @@ pub(crate) fn known(settings: &Settings) -> Option<u32> {
             let name = entry.ok()?.file_name().into_string().ok()?;
             name.strip_prefix("node-")?.strip_suffix(".key")?.parse().ok()
         });
-        numbers.next().filter(|number| (1..1 << 24).contains(number) && numbers.next().is_none())
+        numbers.next().filter(|number| (1..MACHINES).contains(number) && numbers.next().is_none())
     })
 }
 
@@ -69,7 +70,7 @@ pub(crate) fn reserve(settings: &Settings) -> Result<u32, Exit> {
     // Ask the members until one answers.
     let client = operator(network, &settings.join);
     match block_on(client.call_with_retry(PATIENCE, attempt, |never| match never {}))? {
-        Ok(number) if number < 1 << 24 => Ok(number),
+        Ok(number) if number < MACHINES => Ok(number),
         Ok(_) => Err(refuse(Exit::Excluded, &"the highest number is taken; use --node-id")),
         Err(ClientError::Sql(error)) => Err(refuse(Exit::Excluded, &error.message)),
         Err(error) => {

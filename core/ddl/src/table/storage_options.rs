@@ -273,6 +273,7 @@ pub(crate) fn notice_no_effect(message: &str, context: &ExecContext) {
     context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
 }
 
+/// Records the index that CLUSTER names, except in a partitioned table. Without an index it only checks that one is recorded.
 async fn mark_clustered(
     name: &ObjectName,
     index: Option<&Name>,

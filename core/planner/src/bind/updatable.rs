@@ -322,8 +322,8 @@ pub fn check_updatable(view: &ViewDescriptor, names: &dyn Names) -> Result<(), S
     })
 }
 
-/// Returns for each column of a view whether it can be assigned, or `None` if no row can be changed. Only the triggers of
-/// `event` count.
+/// Returns for each column of a view whether it can be assigned, or `None` if no row can be changed.
+/// `event` is INSERT, UPDATE or DELETE of `TriggerKind`: an INSTEAD OF trigger for it makes a view updatable. `None` ignores triggers.
 pub fn updatable_columns(
     view: &Rc<ViewDescriptor>,
     event: Option<u8>,
@@ -334,5 +334,6 @@ pub fn updatable_columns(
         binder.nested(|binder| binder.target_view(Rc::clone(view), event.unwrap_or(0), true))
     })
     .ok()?;
+    // The error is dropped, so its message needs no verb.
     Some((0..view.columns.len()).map(|at| binder.target.ordinal(at, "").is_ok()).collect())
 }

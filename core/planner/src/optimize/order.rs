@@ -190,7 +190,7 @@ pub(super) fn sorts_like_key(ty: &DataType) -> bool {
     }
 }
 
-/// Whether equal values of a type have equal keys. Those of json types and `tsquery` do not.
+/// Whether a comparison of keys may replace a comparison of values. Plans never do that for the json types and `tsquery`.
 pub(super) fn is_like_key(ty: &DataType) -> bool {
     match ty {
         DataType::Json | DataType::Jsonb => false,

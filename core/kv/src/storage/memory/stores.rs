@@ -93,7 +93,7 @@ impl MemoryStores {
                 Some(StorageEvent::Staged(token, Ok(())))
             }
             StorageEffect::Install { token, store, arrival } => {
-                Some(StorageEvent::Installed(token, self.install(store, arrival)))
+                Some(StorageEvent::Installed(token, self.install_next_chunk(store, arrival)))
             }
             StorageEffect::Collect { token, store, task } => {
                 Some(StorageEvent::Collected(token, self.collect(store, &task)))
@@ -177,7 +177,8 @@ impl MemoryStores {
         Ok(pairs)
     }
 
-    fn install(&mut self, id: ShardId, arrival: Token) -> Result<u64, StorageError> {
+    /// Writes the next staged chunk of a snapshot. The first one clears the store. Returns the bytes that are still staged.
+    fn install_next_chunk(&mut self, id: ShardId, arrival: Token) -> Result<u64, StorageError> {
         let damaged = |error: CodecError| StorageError::Io(error.to_string());
         let store = self.stores.get_mut(&id).ok_or(StorageError::Missing)?;
         let Arrival { mut chunks, installer } =

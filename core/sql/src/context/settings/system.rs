@@ -94,12 +94,13 @@ impl Settings {
     pub fn use_system(&mut self, catalog: &Catalog) -> Vec<SqlError> {
         let mut errors = Vec::new();
         for setting in catalog.settings.values().filter(|setting| setting.is_of_system()) {
-            // The others are keys of the configuration.
+            // A name that is no parameter is a key of the node's configuration.
             let Some(at) = find(&setting.name) else { continue };
             if let Err(error) = self.set_for_system(&setting.name, Some(&setting.value)) {
                 errors.push(error);
                 continue;
             }
+            // `is_of_system` compares pointers, so the parameter and `of_system` must share one value.
             let value = self.now.known[at].clone();
             self.store(Scope::Session, |values| {
                 values.known[at].clone_from(&value);

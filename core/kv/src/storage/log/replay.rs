@@ -79,6 +79,8 @@ struct Group {
     /// The entry of a `Trusted` record, if the replay has not reached it and has found no damage since. Its segment may have
     /// been deleted. A later record then purges or repeats it.
     unconfirmed: Option<LogPosition>,
+    /// Whether a `Trusted` record follows all damage so far. Later copies of entries are then those of a complete log.
+    has_valid_copies: bool,
     /// Whether a vote of this group may have been in a broken record.
     vote_in_doubt: bool,
 }
@@ -213,7 +215,11 @@ impl Replay {
                 group.lost.remove(&index);
                 // A hole is a place in the log with unreadable records. `contiguous` compares the counts to find one between entries.
                 // An entry that is written again keeps its count, because a mere copy does not show that it is still valid.
+                // A copy after a `Trusted` record shows that, so a new term may follow it.
                 let holes = group.entries.get(&index).map_or(group.holes, |(_, holes)| *holes);
+                if group.has_valid_copies && holes < group.holes {
+                    group.matched.insert((index.saturating_add(1), group.holes));
+                }
                 group.entries.insert(index, (entry, holes));
             }
             LogRecord::Truncate { from } => {
@@ -243,6 +249,7 @@ impl Replay {
                 group.suspect(true, Some(last.index));
                 let is_short = group.last().is_none_or(|known| known.index < last.index);
                 group.unconfirmed = is_short.then_some(last);
+                group.has_valid_copies = true;
             }
             LogRecord::Trusted { last } => group.confirm(last),
             LogRecord::NodeMeta { .. } | LogRecord::GroupRemoved => {}
@@ -331,6 +338,7 @@ impl Group {
         s.damaged |= damaged;
         s.lost_to = s.lost_to.max(lost_to);
         self.unconfirmed = None;
+        self.has_valid_copies = false;
     }
 
     /// Applies a valid `Trusted` record. The log ended with `last` after all holes so far, so none of them has replaced it.
@@ -338,6 +346,7 @@ impl Group {
         self.matched.extend(last.map(|last| (last.index.saturating_add(1), self.holes)));
         self.suspicion = None;
         self.unconfirmed = None;
+        self.has_valid_copies = true;
         self.vote_in_doubt = false;
     }
 
@@ -489,6 +498,14 @@ mod tests {
         ] {
             assert_ne!(trust(later), Trust::Whole, "{later:?}");
         }
+    }
+
+    #[test]
+    fn a_new_term_can_follow_an_entry_that_was_copied_after_the_recovery() {
+        let trusted = || LogRecord::Trusted { last: Some(LogPosition { term: 2, index: 3 }) };
+        assert_eq!(after_hole(&[trusted(), entry(1, 2), entry(2, 3)]).trust, Trust::Whole);
+        assert_eq!(terms_after_hole(&[trusted(), entry(2, 3)]), [1, 1, 1]);
+        assert_eq!(terms_after_hole(&[entry(1, 2), trusted(), entry(2, 3)]), [1, 1, 1]);
     }
 
     #[test]

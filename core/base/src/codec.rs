@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::format::Format;
+use crate::work;
 
 /// Why bytes could not be decoded.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -199,7 +200,7 @@ pub fn from_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 /// The deepest nesting of maps and arrays that [`from_named`] reads. No descriptor needs half of it.
 const NAMED_DEPTH_MAX: usize = 48;
 
-/// Encodes a value as a version byte followed by MessagePack with the names of its fields.
+/// Encodes a value as a version byte followed by MessagePack with the names of its fields. Charges the work.
 ///
 /// # Panics
 ///
@@ -208,15 +209,17 @@ pub fn to_named<T: Serialize>(format: Format, value: &T) -> Bytes {
     let mut out = vec![format.version];
     let written = rmp_serde::encode::write_named(&mut out, value);
     assert!(written.is_ok(), "a value cannot be serialised: {written:?}");
+    work::charge(out.len() as u64 / work::DESCRIPTOR_BYTES_PER_UNIT);
     out.into()
 }
 
-/// Decodes a value encoded by [`to_named`]. Never panics, whatever the bytes are.
+/// Decodes a value encoded by [`to_named`], and charges the work. Never panics, whatever the bytes are.
 ///
 /// # Errors
 ///
 /// As [`from_versioned`].
 pub fn from_named<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, CodecError> {
+    work::charge(bytes.len() as u64 / work::DESCRIPTOR_BYTES_PER_UNIT);
     let (_, mut rest) = split_version(format, bytes)?;
     let mut decoder = rmp_serde::Deserializer::new(&mut rest);
     decoder.set_max_depth(NAMED_DEPTH_MAX);

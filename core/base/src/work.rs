@@ -30,6 +30,8 @@ pub const WRITE: u64 = 8;
 pub const VERSION: u64 = 4;
 /// Bytes that are copied, parsed or searched for one unit.
 pub const BYTES_PER_UNIT: u64 = 256;
+/// Bytes of a descriptor that are encoded or decoded for one unit. Each name in it is an allocation.
+pub const DESCRIPTOR_BYTES_PER_UNIT: u64 = 8;
 
 thread_local! {
     static TOTAL: Cell<u64> = const { Cell::new(0) };

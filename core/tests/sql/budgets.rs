@@ -560,6 +560,29 @@ fn each_system_view_pauses_between_the_expressions_of_a_wide_table() {
 }
 
 #[test]
+fn definitions_over_a_wide_table_pause_between_their_rows() {
+    let (mut world, client) = start();
+    let each = |statement| repeated(statement, "; ", 40);
+    world.query(&client, &format!("create table wide ({})", repeated("c# int", ", ", 400)));
+    for sql in [
+        each("create policy p# on wide using (c# > 0)"),
+        each("create view v# as select * from wide"),
+        each("create table child# () inherits (wide)"),
+        "alter table wide rename c1 to first".to_owned(),
+        "alter table wide add check (c2 > 0)".to_owned(),
+        "drop table wide cascade".to_owned(),
+    ] {
+        (world.is_work_timed, world.longest_turn) = (true, 0);
+        let before = work::total();
+        let replies = world.query(&client, &sql);
+        let shown = &sql[..sql.len().min(30)];
+        assert!(!replies.contains("ERROR"), "{replies}");
+        assert!(200_000 < work::total() - before, "{shown}: the work is not charged");
+        assert!(world.longest_turn < 60_000, "{shown}: a turn of {} units", world.longest_turn);
+    }
+}
+
+#[test]
 fn pg_get_expr_prints_few_expressions_of_a_wide_table() {
     let (mut world, client) = start();
     create_wide_table(&mut world, &client, 30);

@@ -1,7 +1,7 @@
 //! The stepper that is currently entered, in a thread-local variable.
 //!
 //! openraft calls its runtime through static methods, for example to spawn a task or to read the time. They use
-//! this variable to find the stepper. Our own code has a [`StepHandle`] instead.
+//! this variable to find the stepper. Our own code has a [`StepHandle`] instead, unless it only pauses.
 //!
 //! # Invariants
 //!
@@ -11,6 +11,7 @@
 use std::cell::RefCell;
 
 use super::StepHandle;
+use shardforge_base::work;
 
 thread_local! {
     static CURRENT: RefCell<Option<StepHandle>> = const { RefCell::new(None) };
@@ -57,5 +58,12 @@ pub fn current() -> StepHandle {
     match handle {
         Some(handle) => handle,
         None => unreachable!("asserted above"),
+    }
+}
+
+/// Pauses the running task if it has used up its time slice.
+pub async fn pause_if_spent() {
+    if work::is_slice_spent() {
+        current().pause().await;
     }
 }

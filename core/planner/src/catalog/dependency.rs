@@ -23,6 +23,7 @@ use super::snapshot::{Catalog, Relation};
 use super::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use super::update::RowId;
 use shardforge_base::shared_map::SharedMap;
+use shardforge_base::work;
 
 /// What a DROP of the referenced object does to the dependent one. The values are the letters in `pg_depend.deptype`.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -127,7 +128,9 @@ impl DependencyGraph {
     /// Replaces the dependencies of a row.
     pub(super) fn set(&mut self, row: &RowId, database: u32, mut new: Vec<Dependency>) {
         new.retain(Dependency::is_indexed);
+        work::charge(work::WRITE * new.len() as u64);
         if let Some((database, old)) = self.by_row.get(row) {
+            work::charge(work::WRITE * old.len() as u64);
             old.iter().for_each(|edge| self.by_referenced.set(Self::key(*database, edge), None));
         }
         new.iter().for_each(|edge| self.by_referenced.set(Self::key(database, edge), Some(())));

@@ -94,16 +94,18 @@ impl Catalog {
     }
 
     /// Returns the snapshot of another version, whose rows were read at `at`. It shares all unchanged objects.
+    /// `pause` is awaited before each row.
     ///
     /// # Errors
     ///
     /// [`CodecError`] if a row cannot be decoded.
-    pub fn changed(
+    pub async fn changed(
         self,
         version: u64,
         at: Timestamp,
         mut changes: RowChanges,
         uncommitted: Vec<RowId>,
+        pause: impl AsyncFn(),
     ) -> Result<Self, CodecError> {
         let mut catalog = Self {
             version,
@@ -118,23 +120,29 @@ impl Catalog {
             if changes.is_empty() {
                 break;
             }
-            changes = catalog.apply(&changes)?;
+            changes = catalog.apply(&changes, &pause).await?;
         }
         Ok(catalog)
     }
 
     /// Replaces rows. Returns those that must be decoded again because of this.
-    fn apply(&mut self, changes: &RowChanges) -> Result<RowChanges, CodecError> {
+    async fn apply(
+        &mut self,
+        changes: &RowChanges,
+        pause: &impl AsyncFn(),
+    ) -> Result<RowChanges, CodecError> {
         // Each changed OID, with the last row that has defined it anew.
         let mut changed = BTreeMap::new();
         // All old objects go first, because a new one may have the name of another old one.
         for id in changes.keys() {
             if let Some(old) = self.source.rows.get(id).cloned() {
+                pause().await;
                 changed.extend(self.set_row(id, &old, false)?.into_iter().map(|oid| (oid, None)));
             }
         }
         for (id, row) in changes {
             if let Some(row) = row {
+                pause().await;
                 changed.extend(self.set_row(id, row, true)?.into_iter().map(|oid| (oid, Some(id))));
             }
         }

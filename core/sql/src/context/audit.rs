@@ -132,7 +132,7 @@ impl ExecContext {
                 [&*self.facts.user],
             )?;
         }
-        let difference = Difference::of(edits, &before)?;
+        let difference = Difference::of(edits, &before).await?;
         let after = match self.open.held_catalog() {
             Some(held) => held,
             None if difference.needs_names() => self.open.catalog().await?,

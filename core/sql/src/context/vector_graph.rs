@@ -22,7 +22,7 @@ use shardforge_base::map::FixedSet;
 use shardforge_base::rng::Rng;
 use shardforge_base::sync::ShortLock;
 use shardforge_base::work;
-use shardforge_kv::step::ambient;
+use shardforge_kv::step::ambient::pause_if_spent;
 use shardforge_value::nearest::{VectorMetric, VectorPoint};
 
 const LAYERS_MAX: usize = 16;
@@ -163,7 +163,7 @@ impl VectorGraph {
             {
                 keep_smallest(&mut best, (self.metric.rank(point, &vertex.point), number), count);
             }
-            self.pause_if_spent().await;
+            pause_if_spent().await;
         }
         let rows = self.rows.lock();
         let keys = best.into_sorted_vec().into_iter().flat_map(|(rank, number)| {
@@ -171,12 +171,6 @@ impl VectorGraph {
             vertex_rows.map(move |(_, key)| (rank, key.clone()))
         });
         keys.take(count).collect()
-    }
-
-    async fn pause_if_spent(&self) {
-        if work::is_slice_spent() {
-            ambient::current().pause().await;
-        }
     }
 
     fn ranked(&self, all: &[Vertex], point: &VectorPoint, number: u32) -> Ranked {
@@ -215,7 +209,7 @@ impl VectorGraph {
             best.len() < count || Some(candidate) <= best.peek()
         };
         loop {
-            self.pause_if_spent().await;
+            pause_if_spent().await;
             let all = self.vertices();
             for candidate in next.drain(..).map(|number| self.ranked(&all, point, number)) {
                 if is_near(&best, &candidate) {
@@ -299,7 +293,7 @@ impl VectorGraph {
         let mut others = Vec::new();
         candidates.sort_unstable();
         for (rank, number) in candidates {
-            self.pause_if_spent().await;
+            pause_if_spent().await;
             let all = self.vertices();
             let point = &all[number as usize].point;
             match kept.len() < places

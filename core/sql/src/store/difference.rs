@@ -12,6 +12,7 @@ use shardforge_base::auth::privilege::{self, AclItem, Rights};
 use shardforge_base::id::TableId;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::key::Key;
+use shardforge_kv::step::ambient::pause_if_spent;
 use shardforge_kv::txn::edits::RowEdit;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
@@ -23,13 +24,14 @@ pub struct Difference(BTreeMap<(TableId, Key), [Option<Definition>; 2]>);
 
 impl Difference {
     /// Pairs the first and the last row of each object. `before` is the catalog before the edits.
-    pub fn of(edits: Vec<RowEdit>, before: &Catalog) -> Result<Self, TxnError> {
+    pub async fn of(edits: Vec<RowEdit>, before: &Catalog) -> Result<Self, TxnError> {
         let mut rows = BTreeMap::new();
         for RowEdit { table, key, old, new } in edits {
             rows.entry((table, key)).or_insert([old, None])[1] = new;
         }
         let mut objects = BTreeMap::<_, [Option<Definition>; 2]>::new();
         for ((table, key), rows) in rows.into_iter().filter(|(_, [old, new])| old != new) {
+            pause_if_spent().await;
             let [old, new] = rows.map(|row| Definition::decode(table, &row?));
             let mut old = old.transpose().map_err(rows::corrupted)?;
             let new = new.transpose().map_err(rows::corrupted)?;

@@ -5,6 +5,7 @@
 use super::rows;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::work;
+use shardforge_kv::step::ambient::pause_if_spent;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -24,7 +25,8 @@ pub async fn load_catalog(
 ) -> Result<Catalog, TxnError> {
     let other = other.cloned().unwrap_or_default();
     let (changes, uncommitted) = changes(other.source(), txn).await?;
-    other.changed(version, txn.read_timestamp(), changes, uncommitted).map_err(rows::corrupted)
+    let at = txn.read_timestamp();
+    other.changed(version, at, changes, uncommitted, pause_if_spent).await.map_err(rows::corrupted)
 }
 
 /// Returns the rows that a transaction reads differently, and all that it has written.
@@ -55,6 +57,7 @@ async fn changes(
         changes.extend(new.into_iter().map(|found| ((at, found.key), Some(found.row))));
     }
     work::charge(work::ROW * changes.len() as u64);
+    work::charge_bytes(changes.values().flatten().map(|row| row.len()).sum());
     changes.retain(|id, row| source.rows.get(id) != row.as_ref());
     Ok((changes, uncommitted))
 }

@@ -10,6 +10,7 @@ use shardforge_base::routing::Route;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::step::ambient::pause_if_spent;
 use shardforge_kv::txn::edits::RowEdit;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
@@ -162,6 +163,7 @@ pub async fn lock<D: Descriptor>(
 ) -> Result<Option<Locked<D>>, TxnError> {
     let Some(found) = get(txn, D::TABLE, key, Some(wait)).await? else { return Ok(None) };
     let value = Rc::new(D::decode(&found.row).map_err(corrupted)?);
+    pause_if_spent().await;
     Ok(Some(Locked { value, seen: found.version }))
 }
 
@@ -230,6 +232,7 @@ async fn edit(
     old: Option<(Bytes, Option<Timestamp>)>,
     new: Option<Bytes>,
 ) -> Result<(), TxnError> {
+    pause_if_spent().await;
     let kind = match (&old, new.clone()) {
         (None, Some(row)) => WriteKind::Insert(row),
         (Some(_), Some(row)) => WriteKind::Put(row),

@@ -7,6 +7,7 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::step::ambient::pause_if_spent;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -54,7 +55,14 @@ impl OpenTransaction {
         let checked_growth = async || -> Result<usize, SqlError> {
             let before = services.catalog.refresh(&services.source).await?;
             let after = Catalog::clone(&before)
-                .changed(before.version(), before.source().at, own_changes(&self.txn), Vec::new())
+                .changed(
+                    before.version(),
+                    before.source().at,
+                    own_changes(&self.txn),
+                    Vec::new(),
+                    pause_if_spent,
+                )
+                .await
                 .map_err(|error| TxnError::Corrupted(format!("catalog row: {error}")))?;
             check_growth(services, [&before, &after], after.principals().map(|role| &**role))?;
             Ok(after.total_bytes().saturating_sub(before.total_bytes()))

@@ -84,7 +84,7 @@ impl World {
         client.rows.clear();
         client.tags.clear();
         let turn = client.turn;
-        self.after(QUERY_PATIENCE, Event::Patience(number, turn));
+        self.after(QUERY_PATIENCE + self.extra_patience(), Event::Patience(number, turn));
         if let Some(host) = self.hosts.get_mut(&id) {
             host.sessions.insert(session, number);
         }
@@ -204,7 +204,7 @@ impl World {
         match (next, client.session()) {
             (Next::Query(sql), Some((id, session))) => {
                 client.link = Link::Busy(id, session);
-                self.after(QUERY_PATIENCE, Event::Patience(number, turn));
+                self.after(QUERY_PATIENCE + self.extra_patience(), Event::Patience(number, turn));
                 if let Some(delay) = self.clients[number].script.cancel_after() {
                     self.after(delay, Event::Cancel(number, turn));
                 }

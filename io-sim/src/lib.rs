@@ -11,6 +11,7 @@ pub mod cells;
 pub mod client;
 mod clients;
 pub mod clock;
+pub mod conditions;
 pub mod costs;
 pub mod degradation;
 pub mod disk;

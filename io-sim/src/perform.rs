@@ -7,7 +7,7 @@ use std::time::Duration;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::work;
 use shardforge_core::node::effect::{Effect, LogLevel};
-use shardforge_core::node::frame::is_within_bounds;
+use shardforge_core::node::frame::{frame_bytes, is_within_bounds};
 use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::storage::port::{ReadRequest, StorageEffect};
 
@@ -41,9 +41,8 @@ impl World {
                 let Some(host) = self.hosts.get_mut(&id) else { return };
                 // A sync completes after the sync time of the disk.
                 if host.disk.append(ticket, writes) {
-                    let after = host.sync_time;
                     let life = host.life;
-                    self.after(after, Event::Synced(id, life));
+                    self.after(self.sync_time(id), Event::Synced(id, life));
                 }
             }
             Effect::RetireSegments(segments) => {
@@ -105,7 +104,8 @@ impl World {
                 frame.messages.iter().map(|message| message.len() as u64).sum::<u64>();
         }
         let Some(delay) = self.harm_messages(from, to, &mut frame) else { return };
-        let late = delay + self.net.lateness(&mut self.late_rng);
+        let Some(on_link) = self.link_delay(from, to, frame_bytes(&frame.messages)) else { return };
+        let late = delay + on_link + self.net.lateness(&mut self.late_rng);
         let arrivals = self.net.send(&mut self.net_rng, from, to);
         if let Some(recording) = &mut self.recording {
             recording.frame(self.now, from, to, arrivals.first().map(|latency| *latency + late));
@@ -146,7 +146,10 @@ impl World {
             }
             _ => Duration::ZERO,
         };
-        let flush_time = self.flush_time;
+        let machine = self.conditions.machine(id);
+        let is_read = matches!(effect, StorageEffect::Read(..));
+        let slow = slow + if is_read { machine.read } else { Duration::ZERO };
+        let flush_time = self.flush_time + machine.sync;
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let slow = slow + if installs { host.install_time } else { Duration::ZERO };
         host.slow_installs += u64::from(installs && !host.install_time.is_zero());

@@ -24,6 +24,7 @@ use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 use crate::callers::{CallerEvent, Callers};
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
+use crate::conditions::{Conditions, LinkQueue};
 use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultPlan};
 use crate::host::{Host, SYNC_TIME};
@@ -38,6 +39,8 @@ use crate::turn::draw_slowness;
 
 /// Client timeout: after this time without an answer the client drops its connection.
 pub const QUERY_PATIENCE: Duration = Duration::from_secs(15);
+/// Under lasting conditions a client waits so many of their slowest rounds longer.
+const PATIENCE_ROUNDS: u32 = 60;
 pub(crate) const RECONNECT_AFTER: Duration = Duration::from_millis(50);
 
 /// Configuration of a [`World`].
@@ -87,6 +90,8 @@ pub(crate) enum Event {
     /// A cell has an input, or its timer ends.
     Cell(NodeId, u64, CellId),
     Restart(NodeId),
+    /// A period of a throttled process begins.
+    Throttle(NodeId),
     Fault(Fault),
     Request(NodeId, u64, SessionId, ClientRequest),
     Replies(NodeId, SessionId, Vec<ClientReply>),
@@ -148,6 +153,8 @@ pub struct World {
     next_token: u64,
     /// The network between nodes and to clients.
     pub net: Net,
+    pub(crate) conditions: Conditions,
+    pub(crate) link_queues: BTreeMap<(NodeId, NodeId), LinkQueue>,
     pub(crate) net_rng: Rng,
     pub(crate) disk_rng: Rng,
     pub(crate) cell_rng: Rng,
@@ -220,6 +227,8 @@ impl World {
             next_session: 0,
             next_token: 0,
             net: Net::default(),
+            conditions: Conditions::default(),
+            link_queues: BTreeMap::new(),
             net_rng: Rng::stream(seed, "net"),
             disk_rng: Rng::stream(seed, "disk"),
             cell_rng: Rng::stream(seed, "cells"),
@@ -248,6 +257,11 @@ impl World {
     /// Returns the simulated time.
     pub fn now(&self) -> Mono {
         self.now
+    }
+
+    /// Returns how much longer than usual a client waits for an answer, because of the lasting conditions.
+    pub fn extra_patience(&self) -> Duration {
+        PATIENCE_ROUNDS * self.conditions.slowest_round()
     }
 
     /// Returns the ids of all nodes.
@@ -315,14 +329,15 @@ impl World {
     ///
     /// # Panics
     ///
-    /// Panics if that takes longer than a simulated minute.
+    /// Panics if that takes longer than a simulated minute and [`Self::extra_patience`].
     pub fn init(&mut self) {
         let first = self.ids()[0];
         let several = 1 < self.hosts.len();
         let cluster_id = ClusterId(u128::from(self.seed) << 64 | 1);
-        let init = Init { timeout: Duration::from_secs(60), cluster_id, superuser: None };
+        let timeout = Duration::from_secs(60) + self.extra_patience();
+        let init = Init { timeout, cluster_id, superuser: None };
         let token = several.then(|| self.operate(first, init));
-        let until = self.now + Duration::from_secs(60);
+        let until = self.now + timeout;
         while !self.hosts.values().all(|host| host.serving) {
             assert!(self.now < until, "the cluster does not serve: {:#?}", self.trace.lines());
             self.run_for(Duration::from_millis(10));
@@ -470,6 +485,7 @@ impl World {
             Event::Free(id, life) if self.is_current(id, life) => self.free(id),
             Event::Cell(id, life, cell) if self.is_current(id, life) => self.wake_cell(id, cell),
             Event::Restart(id) => self.restart(id),
+            Event::Throttle(id) => self.throttle(id),
             Event::Fault(fault) => self.inject(fault),
             Event::Request(id, life, session, request) if self.is_current(id, life) => {
                 self.deliver(id, Input::ClientRequested { session, request });
@@ -526,9 +542,8 @@ impl World {
             return self.input(id, Input::LogFailed { reason, disk_full: false });
         }
         let Some((ticket, again)) = host.disk.synced() else { return };
-        let sync_time = host.sync_time;
         if again {
-            self.after(sync_time, Event::Synced(id, life));
+            self.after(self.sync_time(id), Event::Synced(id, life));
         }
         self.deliver(id, Input::LogPersisted { ticket });
     }

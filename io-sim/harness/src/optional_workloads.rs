@@ -96,6 +96,8 @@ pub enum Extra {
     Cells,
     /// A consumer of a replication slot, a subscription, and a continuous backup.
     Changes,
+    /// No clients of its own. Links and machines have lasting conditions, under which the cluster must make progress.
+    Lasting,
 }
 
 /// The extra workloads and faults of a run.
@@ -134,29 +136,37 @@ impl Extras {
         match self {
             Self::None => BTreeSet::new(),
             Self::These(extras) => extras.clone(),
-            Self::DrawnWith(added) => &Self::Drawn.of(seed) | added,
-            Self::Drawn => {
-                let mut rng = Rng::stream(seed, "extra workloads");
-                let is_drawn = |extra: &Extra| match extra.own_stream() {
-                    Some(name) => Rng::stream(seed, name).chance(extra.probability()),
-                    None => rng.chance(extra.probability()),
-                };
-                let mut drawn: BTreeSet<Extra> =
-                    Extra::ALL.iter().copied().filter(is_drawn).collect();
-                if drawn.contains(&Extra::Large) {
-                    drawn.remove(&Extra::Backups);
-                    drawn.remove(&Extra::Changes);
-                }
-                if drawn.contains(&Extra::Topology) {
-                    drawn.remove(&Extra::Single);
-                }
-                if drawn.contains(&Extra::Few) && !drawn.contains(&Extra::Archive) {
-                    drawn.insert(Extra::Model); // each run has writers
-                }
-                drawn
-            }
+            Self::DrawnWith(added) => draw(seed, added),
+            Self::Drawn => draw(seed, &BTreeSet::new()),
         }
     }
+}
+
+/// Returns the `added` workloads, and the drawn ones that fit with them and with each other.
+fn draw(seed: u64, added: &BTreeSet<Extra>) -> BTreeSet<Extra> {
+    let mut rng = Rng::stream(seed, "extra workloads");
+    let is_drawn = |extra: &Extra| match extra.own_stream() {
+        Some(name) => Rng::stream(seed, name).chance(extra.probability()),
+        None => rng.chance(extra.probability()),
+    };
+    let mut drawn: BTreeSet<Extra> = Extra::ALL.iter().copied().filter(is_drawn).collect();
+    if Extra::NOT_LASTING.iter().any(|extra| added.contains(extra)) {
+        drawn.remove(&Extra::Lasting);
+    }
+    if drawn.contains(&Extra::Lasting) || added.contains(&Extra::Lasting) {
+        drawn.retain(|extra| !Extra::NOT_LASTING.contains(extra));
+    }
+    if drawn.contains(&Extra::Large) {
+        drawn.remove(&Extra::Backups);
+        drawn.remove(&Extra::Changes);
+    }
+    if drawn.contains(&Extra::Topology) {
+        drawn.remove(&Extra::Single);
+    }
+    if drawn.contains(&Extra::Few) && !drawn.contains(&Extra::Archive) {
+        drawn.insert(Extra::Model); // each run has writers
+    }
+    &drawn | added
 }
 
 impl Extra {
@@ -203,7 +213,13 @@ impl Extra {
         Self::Single,
         Self::Cells,
         Self::Changes,
+        Self::Lasting,
     ];
+
+    /// The workloads that are not drawn together with [`Self::Lasting`]. They change leaders or timeouts, or need a fast machine
+    /// for their amount of work.
+    const NOT_LASTING: &[Self] =
+        &[Self::Topology, Self::Splits, Self::Limits, Self::Single, Self::Large, Self::Heavy];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
     /// one. Newer ones have their own, so that older seeds stay as they are.
@@ -243,6 +259,7 @@ impl Extra {
             Self::Cells => Some("session cells"),
             Self::Changes => Some("recorded changes"),
             Self::Single => Some("one node"),
+            Self::Lasting => Some("lasting"),
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
             Self::Vectors => Some("vector indexes"),
@@ -254,6 +271,7 @@ impl Extra {
         match self {
             Self::Cells => 0.4,
             Self::Single => 0.08,
+            Self::Lasting => 0.1,
             Self::Limits => 0.75,
             Self::Parts => 0.6,
             Self::Bursts => 0.98,

@@ -95,7 +95,7 @@ pub(crate) fn retry_in(
 
 /// Runs the world until `holds` returns true. Returns false if that takes longer than [`LIVENESS_BOUND`].
 pub(crate) fn wait<S: Simulator>(world: &mut S, holds: impl Fn(&S) -> bool) -> bool {
-    let until = world.now() + LIVENESS_BOUND;
+    let until = world.now() + LIVENESS_BOUND + world.extra_patience();
     while !holds(world) {
         if until <= world.now() {
             return false;

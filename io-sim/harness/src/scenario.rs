@@ -11,6 +11,7 @@ use shardforge_core::base::limit;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_core::mark::Mark;
+use shardforge_io_sim::conditions::Conditions;
 use shardforge_io_sim::recording::Recording;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
@@ -18,7 +19,7 @@ use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
 use crate::checker::{
-    bank, converged, drills, log_copies, predicate, progress, reports, retained, serial, unlocked,
+    bank, converged, drills, lasting, log_copies, predicate, progress, reports, retained, serial, unlocked,
 };
 use crate::finding::{Checker, Reporter, Violation};
 use crate::history::History;
@@ -48,6 +49,8 @@ const BOOKERS: usize = 2;
 pub(crate) const SAFETY_PHASE: Duration = Duration::from_secs(20);
 /// How long the workload continues after the faults have ended.
 pub(crate) const AFTER_HEAL: Duration = Duration::from_secs(5);
+/// After lasting conditions, the timeouts of the nodes are short again within this time.
+const AFTER_CONDITIONS: Duration = Duration::from_secs(15);
 
 /// Configuration of a run.
 #[derive(Clone, Debug)]
@@ -280,7 +283,9 @@ fn attack(
     }
 
     // Initialize the cluster, create the tables and start the clients.
-    world.init();
+    let has_conditions = extras.contains(&Extra::Lasting) && run.is_inspected();
+    let conditions = has_conditions.then(|| Conditions::draw(run.seed, &world.ids()));
+    start_cluster(run.seed, world, conditions.as_ref())?;
     let is_standard = run.application.is_none();
     if is_standard {
         retry(world, &standard_schema())?;
@@ -297,6 +302,7 @@ fn attack(
     // Run the workloads under the faults and the drawn limits.
     let limits = crate::limits::drawn_limits(run);
     world.limits = limits.of_machines();
+    conditions.into_iter().for_each(|conditions| world.set_conditions(conditions));
     world.schedule(plan);
     world.run_for(run.named.as_ref().map_or(SAFETY_PHASE + plan.extra_length, Named::length));
 
@@ -312,6 +318,11 @@ fn attack(
 
     // Stop the clients, and check what they have seen.
     *stop.borrow_mut() = true;
+    if has_conditions {
+        reporter.filter(lasting::check(world))?;
+        world.set_conditions(Conditions::default());
+        world.run_for(AFTER_CONDITIONS);
+    }
     let answered = wait(world, World::clients_done);
     if run.depth == Depth::Everything && is_standard {
         reporter.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
@@ -337,6 +348,21 @@ fn attack(
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow(), &realms);
     Ok(Report { summary, ..report })
+}
+
+/// Initializes the cluster. Half of the runs with conditions do so under them, but without their cuts: `init` needs all nodes.
+fn start_cluster(seed: u64, world: &mut World, conditions: Option<&Conditions>) -> Result<(), Violation> {
+    let Some(conditions) = conditions else {
+        world.init();
+        return Ok(());
+    };
+    if Rng::stream(seed, "conditions from the start").chance(0.5) {
+        let mut uncut = conditions.clone();
+        uncut.links.values_mut().for_each(|link| link.is_cut = false);
+        world.set_conditions(uncut);
+    }
+    world.init();
+    retry(world, &[lasting::SCHEMA.to_owned()]).map(drop)
 }
 
 /// Runs until all replicas are equal and in their places, or until the time is over.

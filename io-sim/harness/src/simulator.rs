@@ -17,6 +17,10 @@ pub trait Simulator {
     fn node_count(&self) -> usize;
     /// Returns the recorded faults and lines of the nodes' logs, each with its time in microseconds.
     fn notes(&self) -> Vec<(u64, String)>;
+    /// Returns how much longer than usual an answer may take, because of lasting conditions.
+    fn extra_patience(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 impl Simulator for World {
@@ -38,5 +42,9 @@ impl Simulator for World {
 
     fn notes(&self) -> Vec<(u64, String)> {
         self.recording.as_ref().map(|recording| recording.notes.clone()).unwrap_or_default()
+    }
+
+    fn extra_patience(&self) -> Duration {
+        Self::extra_patience(self)
     }
 }

@@ -9,6 +9,7 @@ pub mod drills;
 pub mod durable;
 pub mod handover;
 pub mod inheritance;
+pub mod lasting;
 pub mod lease;
 pub mod locks;
 pub mod log_copies;

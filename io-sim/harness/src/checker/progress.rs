@@ -119,7 +119,7 @@ fn ends_rival(later: &str, line: &str) -> bool {
 }
 
 /// Returns the newest term of each shard. The result changes with each new leader, split and merge.
-fn terms(world: &World) -> BTreeMap<ShardId, u64> {
+pub(super) fn terms(world: &World) -> BTreeMap<ShardId, u64> {
     let nodes = world.members().into_iter().flat_map(|host| &host.node);
     let mut all = Vec::from_iter(
         nodes.flat_map(|node| node.raft_status()).map(|replica| (replica.0, replica.1.term)),

@@ -32,20 +32,17 @@ TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 HOSTS = (1, 2, 3)
 # The peer port and the SQL port of each cluster.
 PORTS = {"grpc": (7001, 5001), "quic": (7002, 5002)}
-SETTINGS = """network.api_address = "off"
-raft.election_timeout_ms = 1000
-sharding.leaders_follow_clients = false
-"""
+SETTINGS = "sharding.leaders_follow_clients = false\n"
 
 
-def relay(devices, delay, loss):
-    """Passes each packet to the device of its destination after `delay` seconds, unless it is lost."""
+def relay(devices, delay, loss, cut):
+    """Passes each packet to the device of its destination after `delay` seconds, unless it is lost or between the hosts in `cut`."""
     waiting, rng = collections.deque(), random.Random(1)
     while True:
         timeout = max(0, waiting[0][0] - time.monotonic()) if waiting else None
         for device in select.select(list(devices.values()), [], [], timeout)[0]:
             packet = os.read(device, 2048)
-            if packet[0] >> 4 == 4 and packet[19] in devices and loss.value <= rng.random():
+            if packet[0] >> 4 == 4 and packet[19] in devices and loss.value <= rng.random() and {packet[15], packet[19]} != set(cut):
                 waiting.append((time.monotonic() + delay, packet))
         while waiting and waiting[0][0] <= time.monotonic():
             packet = waiting.popleft()[1]
@@ -57,6 +54,7 @@ class Network:
 
     def __init__(self, stack, delay):
         self.stack, self.holders, self.loss, devices = stack, {}, multiprocessing.RawValue("d", 0), {}
+        self.cut = multiprocessing.RawArray("i", 2)
         for host in HOSTS:
             self.holders[host] = pid = self.spawn(["unshare", "--net", "sleep", "infinity"]).pid
             until(lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"))
@@ -64,7 +62,7 @@ class Network:
             fcntl.ioctl(devices[host], TUNSETIFF, struct.pack("16sH22x", b"wan", IFF_TUN | IFF_NO_PI))
             command("link", "set", "wan", "netns", pid, program="ip")
             self.run(host, "ip", "-batch", "-", input=f"link set lo up\nlink set wan up txqueuelen 10000\naddr add 10.9.0.{host}/24 dev wan\n")
-        process = multiprocessing.get_context("fork").Process(target=relay, args=(devices, delay, self.loss))
+        process = multiprocessing.get_context("fork").Process(target=relay, args=(devices, delay, self.loss, self.cut))
         process.start()
         stack.callback(process.kill)
 
@@ -82,28 +80,31 @@ class Network:
 
 
 class Cluster:
-    def __init__(self, network, transport):
-        nodes = network.stack.enter_context(prepared(3, f'{SETTINGS}network.peer_transport = "{transport}"\n'))
+    """Three nodes with TLS. `wrapper` returns a command that runs the node of a host."""
+
+    def __init__(self, network, transport, settings=SETTINGS, wrapper=lambda host: []):
+        settings += f'network.api_address = "off"\nnetwork.peer_transport = "{transport}"\n'
+        self.nodes = nodes = network.stack.enter_context(prepared(3, settings))
         self.network, self.folder, self.transport = network, nodes[0].data.parent, transport
-        (port, self.port), certs = PORTS[transport], self.folder / "certs"
+        (port, self.port), certs = PORTS.get(transport, (7000, 5000)), self.folder / "certs"
         peers = [f"10.9.0.{host}:{port}" for host in HOSTS]
         command("cert", "init", "--certs", certs)
         for host, peer, node in zip(HOSTS, peers, nodes):
             command("cert", "node", host, f"10.9.0.{host}", "--certs", certs)
             node.flags = ["--node-id", host, "--certs", certs, "--join", ",".join(peers)]
-            node.start(wrapper=network.inside(host), peer=peer, sql=f"127.0.0.1:{self.port}")
+            node.start(wrapper=network.inside(host) + wrapper(host), peer=peer, sql=f"127.0.0.1:{self.port}")
         self.operate = lambda *arguments: network.run(1, BIN, *arguments, "--peer-addr", peers[0], "--certs", certs)
         self.operate("init")
         until(lambda: self.logged("shardforge ready") == 3)
-        until(lambda: transport == "grpc" or 6 <= self.logged('transport="quic"'))
+        until(lambda: transport != "quic" or 6 <= self.logged('transport="quic"'))
+        self.password = (self.folder / "n1/cluster/security/postgres.password").read_text().strip()
         self.client(1, "psql", "-c", "create table t (id bigint primary key, filler text)")
 
     def logged(self, text):
         return sum(log.read_text().count(text) for log in self.folder.glob("*.log"))
 
     def client(self, host, *arguments, **options):
-        password = (self.folder / "n1/cluster/security/postgres.password").read_text().strip()
-        login = {"PGHOST": "127.0.0.1", "PGPORT": str(self.port), "PGUSER": "postgres", "PGSSLMODE": "disable", "PGPASSWORD": password}
+        login = {"PGHOST": "127.0.0.1", "PGPORT": str(self.port), "PGUSER": "postgres", "PGSSLMODE": "disable", "PGPASSWORD": self.password}
         return self.network.run(host, *arguments, env=os.environ | login, **options)
 
     def latencies(self, place, clients, seconds):
@@ -118,14 +119,19 @@ class Cluster:
         return [int(row[2]) / 1000 for row in rows if 1 < int(row[1])]
 
 
+def isolate():
+    """Runs this program again in a network namespace of its own, unless it has one."""
+    if "WAN_ISOLATED" not in os.environ:
+        os.execvpe("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv], os.environ | {"WAN_ISOLATED": "1"})
+    command("link", "set", "lo", "up", program="ip")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for flag, default in {"rtt-ms": 50.0, "loss": 0.01, "clients": 4, "secs": 20, "reps": 3}.items():
         parser.add_argument(f"--{flag}", type=type(default), default=default)
     flags = parser.parse_args()
-    if "WAN_ISOLATED" not in os.environ:
-        os.execvpe("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv], os.environ | {"WAN_ISOLATED": "1"})
-    command("link", "set", "lo", "up", program="ip")
+    isolate()
     with contextlib.ExitStack() as stack:
         network = Network(stack, flags.rtt_ms / 2000)
         clusters = [Cluster(network, transport) for transport in PORTS]

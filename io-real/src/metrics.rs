@@ -3,7 +3,7 @@
 //! Each node has its own registry, there is no global one. Counters are atomics that are shared between threads.
 
 use prometheus_client::metrics::family::Family;
-use shardforge_core::node::effect::Counted;
+use shardforge_core::node::effect::{Counted, MeasuredDelay};
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode;
@@ -90,9 +90,20 @@ pub struct Metrics {
     pub timestamp_offset: Gauge,
     /// Seconds until the certificate or its authority expires.
     pub certificate_expiry: Gauge,
+    /// Terms of local groups that have begun without a planned transfer.
+    pub elections: Counter,
+    /// The shortest election timeout at the present delays.
+    pub election_timeout: Seconds,
+    /// The usual round trip, by peer.
+    pub link_round_trips: Family<[(&'static str, String); 1], Seconds>,
+    /// The usual time of a sync and of a read, by operation.
+    pub disk_delays: Family<Label, Seconds>,
     /// Audit records that did not fit into the queue.
     pub audit_lost: Counter,
 }
+
+/// A gauge with fractions of a second.
+type Seconds = Gauge<f64, std::sync::atomic::AtomicU64>;
 
 /// Metrics of the log thread.
 #[derive(Clone, Debug, Default)]
@@ -159,6 +170,10 @@ impl Metrics {
         r.register("alarms", "Open alarms", self.alarms.clone());
         r.register("clock_offset_seconds", "Lead of this clock", self.clock_offset.clone());
         r.register("timestamp_offset_seconds", "Lead of timestamps", self.timestamp_offset.clone());
+        counter(r, "elections", "Elections of the shards of this node", &self.elections);
+        r.register("election_timeout_seconds", "Election timeout", self.election_timeout.clone());
+        r.register("link_round_trip_seconds", "Time of a ping", self.link_round_trips.clone());
+        r.register("disk_delay_seconds", "Time of a sync or a read", self.disk_delays.clone());
         r.register("recovery_actions", "Recovery actions", self.recovery_actions.clone());
         r.register("disk_available_bytes", "Free disk space", self.disk_available.clone());
         r.register(
@@ -191,6 +206,19 @@ impl Metrics {
             Counted::ClockOffsets(clock_s, timestamps_s) => {
                 self.clock_offset.set(clock_s);
                 self.timestamp_offset.set(timestamps_s);
+            }
+            Counted::Election => _ = self.elections.inc(),
+            Counted::Delay(what, delay) => {
+                let of_disk = |name| self.disk_delays.get_or_create(&[("operation", name)]).clone();
+                let gauge = match what {
+                    MeasuredDelay::Link(peer) => {
+                        self.link_round_trips.get_or_create(&[("peer", peer.to_string())]).clone()
+                    }
+                    MeasuredDelay::Sync => of_disk("sync"),
+                    MeasuredDelay::Read => of_disk("read"),
+                    MeasuredDelay::ElectionTimeout => self.election_timeout.clone(),
+                };
+                gauge.set(delay.as_secs_f64());
             }
             Counted::FailedLogin => _ = self.logins_failed.inc(),
             Counted::Action(name) => {

@@ -103,7 +103,8 @@ impl Conditions {
         let pairs = Vec::from_iter(self.links.keys().copied().filter(|(from, to)| from < to));
         for (from, to) in pairs {
             if only_node.is_none_or(|node| node == from || node == to) {
-                let round_trip_ms = if are_equal { round_trip_ms } else { rng.between(0, round_trip_ms) };
+                let round_trip_ms =
+                    if are_equal { round_trip_ms } else { rng.between(0, round_trip_ms) };
                 let one_way = Duration::from_micros(round_trip_ms * 500);
                 let link = LinkCondition { one_way, per_kib, loss, is_cut: false };
                 self.links.extend([((from, to), link), ((to, from), link)]);
@@ -149,7 +150,8 @@ impl Conditions {
     pub fn is_connected(&self, node: NodeId) -> bool {
         let works = |direction| self.links.get(&direction).is_none_or(|link| !link.is_cut);
         let mut others = self.machines.keys().filter(|other| **other != node);
-        self.machines.len() <= 1 || others.any(|other| works((node, *other)) && works((*other, node)))
+        self.machines.len() <= 1
+            || others.any(|other| works((node, *other)) && works((*other, node)))
     }
 
     /// Returns the time of the slowest round: a round trip, a wait for a sync and the sync, a read, and two stops of a
@@ -187,7 +189,10 @@ impl fmt::Display for Conditions {
             }
         }
         for (node, MachineCondition { sync, read, slowness, throttled }) in &self.machines {
-            write!(f, "{node} syncs {sync:?}, reads {read:?}, slowness {slowness}, stops {throttled:?}; ")?;
+            write!(
+                f,
+                "{node} syncs {sync:?}, reads {read:?}, slowness {slowness}, stops {throttled:?}; "
+            )?;
         }
         write!(f, "a round takes {:?}", self.slowest_round())
     }
@@ -232,8 +237,15 @@ impl World {
     }
 
     /// Returns the time that the condition of a link adds to a frame, or `None` if the frame is lost.
-    pub(crate) fn link_delay(&mut self, from: NodeId, to: NodeId, bytes: usize) -> Option<Duration> {
-        let Some(link) = self.conditions.links.get(&(from, to)) else { return Some(Duration::ZERO) };
+    pub(crate) fn link_delay(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        bytes: usize,
+    ) -> Option<Duration> {
+        let Some(link) = self.conditions.links.get(&(from, to)) else {
+            return Some(Duration::ZERO);
+        };
         let queue = self.link_queues.entry((from, to)).or_default();
         if link.is_cut || QUEUE_TIME_MAX < queue.sent_at.since(self.now) {
             return None;

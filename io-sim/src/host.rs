@@ -1,14 +1,16 @@
 //! A simulated machine: a node's process, and the disk, stores and clocks that remain when it ends.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use bytes::Bytes;
 use shardforge_core::base::id::{NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::time::Mono;
 use shardforge_core::node::admin::OperatorEvent;
 use shardforge_core::node::effect::HaltReason;
-use shardforge_core::node::input::{DiskImage, Input, PeerFrame};
-use shardforge_core::node::message::PeerMessage;
+use shardforge_core::node::input::{DiskImage, Input};
+use shardforge_core::node::message::{PeerMessage, RelayedFrame};
 use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::raft::Ballot;
 use shardforge_core::raft::message::{RaftMessage, RaftReply};
@@ -21,7 +23,12 @@ use crate::degradation::Degradations;
 use crate::disk::Disk;
 use crate::shadow::Shadow;
 
-const GRANT_BYTES_MAX: usize = 96;
+const GRANT_BYTES_MAX: usize = 104;
+/// The version and the variant of [`PeerMessage::Relay`].
+static RELAY_PREFIX: LazyLock<Bytes> = LazyLock::new(|| {
+    let frame = RelayedFrame { number: 0, messages: Vec::new() };
+    PeerMessage::Relay(NodeId::default(), frame).encode().slice(..2)
+});
 
 /// The cost of one input.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -165,14 +172,24 @@ impl Host {
     }
 
     /// Records the votes that a frame grants.
-    pub(crate) fn note_grants(&mut self, frame: &PeerFrame) {
-        // Messages that grant a vote are short. Longer ones need not be decoded.
-        for message in frame.messages.iter().filter(|bytes| bytes.len() <= GRANT_BYTES_MAX) {
-            if let Ok(PeerMessage::Raft(shard, RaftMessage::Reply { reply, .. })) =
-                PeerMessage::decode(message)
-                && let RaftReply::Voted { ballot, granted: true, .. } = reply
-            {
-                self.granted.push((shard, ballot));
+    pub(crate) fn note_grants(&mut self, messages: &[Bytes]) {
+        // Messages that grant a vote are short. Longer ones need not be decoded, unless they contain others.
+        let may_grant =
+            |bytes: &&Bytes| bytes.len() <= GRANT_BYTES_MAX || bytes.starts_with(&RELAY_PREFIX);
+        for message in
+            messages.iter().filter(may_grant).flat_map(|bytes| PeerMessage::decode(bytes))
+        {
+            match message {
+                // A replica without a vote answers a pre-vote with term 0.
+                PeerMessage::Raft(
+                    shard,
+                    RaftMessage::Reply {
+                        reply: RaftReply::Voted { ballot, granted: true, .. },
+                        ..
+                    },
+                ) if 0 < ballot.term => self.granted.push((shard, ballot)),
+                PeerMessage::Relay(_, frame) => self.note_grants(&frame.messages),
+                _ => {} // no vote of this node
             }
         }
     }
@@ -201,7 +218,6 @@ pub const SYNC_TIME: Duration = Duration::from_micros(500);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shardforge_core::base::id::{ClusterId, Incarnation};
     use shardforge_core::raft::message::RequestId;
     use shardforge_core::storage::log::LogPosition;
 
@@ -216,18 +232,14 @@ mod tests {
             let last_log = Some(LogPosition { term: large, index: large });
             let reply = RaftReply::Voted { ballot, granted, last_log };
             let request = RequestId { incarnation: large, number: large };
-            PeerMessage::Raft(ShardId(u32::MAX), RaftMessage::Reply { id: request, reply }).encode()
+            PeerMessage::Raft(
+                ShardId(u32::MAX),
+                RaftMessage::Reply { id: request, reply, promise_ms: u32::MAX },
+            )
+            .encode()
         };
-        let frame = PeerFrame {
-            protocol: 1,
-            cluster: ClusterId::default(),
-            from: id,
-            incarnation: Incarnation(1),
-            to: id,
-            number: 1,
-            messages: vec![message(false), message(true)],
-        };
-        host.note_grants(&frame);
-        assert_eq!(host.granted, [(ShardId(u32::MAX), ballot)]);
+        let frame = RelayedFrame { number: 1, messages: vec![message(true); 3] };
+        host.note_grants(&[message(false), message(true), PeerMessage::Relay(id, frame).encode()]);
+        assert_eq!(host.granted, [(ShardId(u32::MAX), ballot); 4]);
     }
 }

@@ -104,7 +104,7 @@ impl Machines {
         host.truth = now;
         for effect in &effects {
             match effect {
-                Effect::SendPeerMessage { frame, .. } => host.note_grants(frame),
+                Effect::SendPeerMessage { frame, .. } => host.note_grants(&frame.messages),
                 Effect::ServiceChanged(serving) => host.serving = *serving,
                 Effect::Log { level, message } => {
                     host.note_log(*level, message);

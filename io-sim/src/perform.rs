@@ -97,7 +97,7 @@ impl World {
         }
         frame.messages.extend(self.net.delayed.remove(&(from, to)).into_iter().flatten());
         if let Some(host) = self.hosts.get_mut(&from) {
-            host.note_grants(&frame);
+            host.note_grants(&frame.messages);
             host.frames_sent += 1;
             host.messages_sent.0 += frame.messages.len() as u64;
             host.messages_sent.1 +=

@@ -83,11 +83,12 @@ fn seeds_are_frames_of_this_version() {
         has_served: false,
         version_max: shardforge_core::base::format::ClusterVersion::NEWEST,
     };
-    let reply = RaftMessage::Reply { id: transfer, reply: RaftReply::HigherVote(ballot) };
+    let reply =
+        RaftMessage::Reply { id: transfer, reply: RaftReply::HigherVote(ballot), promise_ms: 0 };
     let ask =
         VoteAsk { ballot, last_log: Some(position), transfer_from: None, longest_since: Some(4) };
     let end = LogEnd { incarnation: 4, term: 3, leads: true, last_log: Some(position) };
-    let end = RaftMessage::Reply { id: transfer, reply: RaftReply::LogEnd(end) };
+    let end = RaftMessage::Reply { id: transfer, reply: RaftReply::LogEnd(end), promise_ms: 0 };
     let asked = [RaftRequest::LogEnd, RaftRequest::Vote(ask)].map(raft);
     let refused = Err(ReplicaError::NotLeader { hint: None });
     let seeds = [

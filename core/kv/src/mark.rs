@@ -120,6 +120,8 @@ marks! {
     // Restarts
     NodeBooted, Occasional: "a node has read its log";
     IncarnationDurable, Occasional: "a node starts to send";
+    PromiseRecorded, Occasional: "the longest promise of a node is durable";
+    FrameRelayed, Usual: "a frame is sent through a third node";
     TornTailFound, Rare: "a log has a torn tail";
     LogDamageFound, Rare: "a log is damaged";
     TrustRestored, Occasional: "a replica may vote again";

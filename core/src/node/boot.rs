@@ -15,6 +15,7 @@ use super::broadcast::Questions;
 use super::cells::publish::{self, PublishedState};
 use super::config::{CoreConfig, Seed};
 use super::copied_directory;
+use super::delays::Delays;
 use super::effect::{HaltReason, LogLevel};
 use super::host::{self, ShardHost};
 use super::identity::{self, ClusterRecord, Identity};
@@ -81,6 +82,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         topology: RefCell::default(),
         replicas: LocalReplicas::default(),
         leaders: Leaders::default(),
+        delays: Delays::default(),
         offline: RefCell::default(),
         config,
     })
@@ -117,6 +119,7 @@ pub(super) fn boot(
         Membership::new(shared.me(), &shared.config, &identity, shared.step.now().mono);
     membership.directory = log.id();
     *shared.membership.borrow_mut() = membership;
+    shared.delays.begin(shared.step.now().mono, identity.promise);
 
     // An offline node only keeps the contents of its directory, and starts no shard.
     if shared.config.is_offline {

@@ -128,4 +128,21 @@ pub enum Counted {
     Action(&'static str),
     /// How many seconds the clock of this node, and the timestamps, are ahead of the clocks of a majority.
     ClockOffsets(i64, i64),
+    /// A local group has begun a term without a planned transfer.
+    Election,
+    /// The present value of a delay.
+    Delay(MeasuredDelay, std::time::Duration),
+}
+
+/// A delay that a node measures, or derives from others.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum MeasuredDelay {
+    /// The round trip of the direct link to a node.
+    Link(NodeId),
+    /// The time until an append to the log is durable.
+    Sync,
+    /// The time of a read from a store.
+    Read,
+    /// The shortest election timeout.
+    ElectionTimeout,
 }

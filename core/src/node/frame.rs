@@ -16,6 +16,9 @@ const MESSAGE_OVERHEAD_BYTES: usize = 6;
 /// Upper bound for the bytes of a frame's other fields.
 const HEADER_BYTES: usize = 64;
 
+/// The space that a frame leaves for the message and the frame around it, if it passes through a third node.
+const RELAY_BYTES: usize = 2 * HEADER_BYTES;
+
 /// Returns an upper bound for the size of a frame with these messages.
 pub fn frame_bytes(messages: &[Bytes]) -> usize {
     HEADER_BYTES + messages.iter().map(message_bytes).sum::<usize>()
@@ -33,7 +36,8 @@ pub fn is_within_bounds(messages: &[Bytes]) -> bool {
 /// Splits messages into frames within the limits, in order. A message that is too large for any frame gets its own,
 /// which is not delivered.
 pub(super) fn split(messages: Vec<Bytes>) -> Vec<Vec<Bytes>> {
-    if is_within_bounds(&messages) {
+    let bytes_max = limit::PEER_FRAME_BYTES_MAX - RELAY_BYTES;
+    if messages.len() <= MESSAGES_MAX && frame_bytes(&messages) <= bytes_max {
         return vec![messages];
     }
     let mut frames = Vec::new();
@@ -41,7 +45,7 @@ pub(super) fn split(messages: Vec<Bytes>) -> Vec<Vec<Bytes>> {
     let mut bytes = HEADER_BYTES;
     for message in messages {
         let more = message_bytes(&message);
-        let full = MESSAGES_MAX <= frame.len() || limit::PEER_FRAME_BYTES_MAX < bytes + more;
+        let full = MESSAGES_MAX <= frame.len() || bytes_max < bytes + more;
         if full && !frame.is_empty() {
             frames.push(std::mem::take(&mut frame));
             bytes = HEADER_BYTES;

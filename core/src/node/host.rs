@@ -245,6 +245,7 @@ fn open_group(
         },
         lease_reads: shared.config.lease_reads,
         newborn,
+        timing: Rc::clone(&shared.delays.timing),
         ..GroupConfig::new(machine.shard, shared.me(), shared.incarnation.get())
     };
     let ports = Ports {

@@ -6,6 +6,7 @@
 //! * The cluster record is written once. A record of another cluster is refused.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -39,6 +40,7 @@ pub(super) const KEY_PEERS: MetaKey = MetaKey { key: 4, format: format::PEERS };
 pub(super) const KEY_VERSION: MetaKey = MetaKey { key: 5, format: format::CLUSTER_VERSION };
 pub(super) const KEY_STARTS: MetaKey = MetaKey { key: 6, format: format::INCARNATION };
 pub(super) const KEY_MARKS: MetaKey = MetaKey { key: 7, format: format::PEERS };
+pub(super) const KEY_PROMISE: MetaKey = MetaKey { key: 8, format: format::INCARNATION };
 
 /// A cluster as `init` has created it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -108,6 +110,8 @@ pub(super) struct Identity {
     pub(super) history: StartHistory,
     /// The newest stored marks of the other nodes.
     pub(super) marks: BTreeMap<NodeId, DiskMark>,
+    /// The longest promise to a leader that may still have been running when the node stopped.
+    pub(super) promise: Duration,
 }
 
 impl Identity {
@@ -119,6 +123,7 @@ impl Identity {
         }
         identity.history = read(records, KEY_STARTS)?.unwrap_or_default();
         identity.marks = read(records, KEY_MARKS)?.unwrap_or_default();
+        identity.promise = read(records, KEY_PROMISE)?.unwrap_or_default();
         identity.version = read(records, KEY_VERSION)?.unwrap_or_default();
         if let Some(bytes) = records.get(&KEY_CLUSTER.key) {
             let cluster: ClusterRecord = from_versioned(format::CLUSTER, bytes)?;

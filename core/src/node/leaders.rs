@@ -17,11 +17,6 @@ use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
 
-/// Another node must begin so many times the transactions of the leader's node.
-const RATE_FACTOR: u64 = 2;
-/// It must also begin so many more in a second. Background tasks begin some, too.
-const RATE_MARGIN: u64 = 20;
-
 /// What this node has found out about leaders and load.
 #[derive(Default)]
 pub(super) struct Leaders {
@@ -84,7 +79,10 @@ pub(super) fn check(shared: &Rc<Shared>) {
         return;
     };
     for host in shared.all_hosts() {
-        if host.replica.is_serving() && can_lead(shared, &host, home) {
+        // A transfer just after an election would be one more interruption.
+        let is_settled =
+            knob::leader_move_after() <= shared.recovery.elections.term_age(host.shard, now);
+        if is_settled && host.replica.is_serving() && can_lead(shared, &host, home) {
             let shared = Rc::clone(shared);
             shared
                 .step
@@ -100,9 +98,10 @@ fn home(shared: &Shared, system: &ShardHost) -> Option<NodeId> {
         return system.group.leader().filter(|leader| *leader != shared.me());
     }
     let health = shared.recovery.health.borrow();
-    let rates = health.peers().map(|(node, report)| (report.transactions_per_s, node));
-    let (rate, node) = rates.filter(|(_, node)| can_lead(shared, system, *node)).max()?;
-    (RATE_FACTOR * shared.leaders.rate.get() + RATE_MARGIN < rate).then_some(node)
+    let candidates = health.peers().filter(|(node, _)| can_lead(shared, system, *node));
+    let (node, busiest) =
+        candidates.max_by_key(|(_, report)| report.connection.transactions_per_s)?;
+    busiest.connection.has_the_clients_of(health.connection).then_some(node)
 }
 
 /// Whether a node is a healthy voter of a settled shard.

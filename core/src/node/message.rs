@@ -9,7 +9,7 @@ use super::repair::{CopyChunk, CopyPosition};
 use shardforge_base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_base::format::{self, ClusterVersion};
 use shardforge_base::id::{ClusterId, Incarnation, NodeId, ShardId};
-use shardforge_base::time::Wall;
+use shardforge_base::time::{Mono, Wall};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::raft::message::RaftMessage;
 use shardforge_kv::recovery::health::HealthReport;
@@ -89,6 +89,15 @@ pub struct DiskMark {
     pub batch: u64,
     /// The random id of its start. A start from an old disk repeats incarnations and batches.
     pub start: u64,
+}
+
+/// A frame that passes through a third node.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct RelayedFrame {
+    /// Its number among the frames from its first sender to its last receiver.
+    pub number: u64,
+    /// Its encoded messages.
+    pub messages: Vec<Bytes>,
 }
 
 /// One message between nodes.
@@ -196,6 +205,14 @@ pub enum PeerMessage {
     },
     /// The answer to `CopyWanted` of a replica that cannot read its own store.
     CopyRefused(CopyPosition),
+    /// Tests the direct link. It has the incarnation and the time of its sender.
+    Ping(Incarnation, Mono),
+    /// The answer to `Ping`, with the same values.
+    Pong(Incarnation, Mono),
+    /// The receiver is to pass this frame on to a node.
+    Relay(NodeId, RelayedFrame),
+    /// A frame of this node and incarnation that the sender passes on.
+    Relayed(NodeId, Incarnation, RelayedFrame),
 }
 
 impl PeerMessage {

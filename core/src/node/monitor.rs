@@ -8,8 +8,11 @@ use super::cells::publish;
 use super::clocks::{self, ClockWatch};
 use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
+use super::elections::{self, Elections};
 use super::host::ShardHost;
 use super::leaders::hand_over;
+use super::links::{self, Route};
+use super::membership::Peer;
 use super::message::PeerMessage;
 use super::repair::Repairs;
 use super::shared::Shared;
@@ -37,6 +40,9 @@ pub(super) struct Recovery {
     pub(super) coordinator: RefCell<RecoveryCoordinator>,
     pub(super) repairs: Repairs,
     pub(super) clocks: ClockWatch,
+    pub(super) elections: Elections,
+    /// When the leader of the system shard has last answered a heartbeat.
+    pub(super) leader_answered_at: Cell<Option<Mono>>,
     pub(super) scrub_pace: Rc<Mutex<()>>,
     /// Why the last configuration was refused.
     pub(super) refused_configuration: RefCell<Option<String>>,
@@ -53,6 +59,8 @@ pub(super) struct Recovery {
     is_reclaiming: Cell<bool>,
     /// Clients are refused because no majority is reachable.
     refuses_clients: Cell<bool>,
+    /// The node has reported that it is not ready, because no statement can run.
+    is_unready: Cell<bool>,
 }
 
 impl Recovery {
@@ -80,6 +88,9 @@ impl Recovery {
             recovers_until: Cell::default(),
             shortens_log: Cell::new(false),
             refuses_clients: Cell::new(false),
+            is_unready: Cell::new(false),
+            elections: Elections::default(),
+            leader_answered_at: Cell::new(None),
         }
     }
 
@@ -116,14 +127,16 @@ pub(super) fn tick(shared: &Rc<Shared>) {
     );
     examine_statements(shared, &mut problems);
     examine_peers(shared, &topology, &mut problems);
+    examine_speed(shared, &mut problems);
     examine_disks(shared, &topology, &mut problems);
+    problems.extend(elections::examine(shared).map(|context| (Problem::Elections, context)));
     problems.extend(clocks::examine(shared));
     problems.extend(old_disk::examine(shared).map(|context| (Problem::OldDisk, context)));
     for host in shared.all_hosts() {
         examine_replica(shared, &host, host.members_len(), &mut problems);
         scrub::schedule(shared, &host);
     }
-    update_service(shared, problems.contains_key(&Problem::NoQuorum));
+    update_service(shared, &problems);
 
     // The coordinator compares them with the earlier ones, and returns the alarms and the recovery actions.
     let actions = recovery.coordinator.borrow_mut().update(now, problems);
@@ -153,6 +166,7 @@ pub(super) fn send_report(shared: &Shared) {
     let heartbeat = PeerMessage::Beat(report(shared));
     for node in peers {
         shared.send(node, &heartbeat);
+        links::ping(shared, node);
         clocks::send(shared, node);
         old_disk::exchange(shared, node);
     }
@@ -175,25 +189,30 @@ fn report(shared: &Shared) -> HealthReport {
         replicas,
         revision: shared.topology().revision,
         version_max: shared.config.version_max,
-        transactions_per_s: shared.leaders.rate.get(),
+        connection: health.connection,
+        links: links::working(shared),
+        sync_delay: health.sync_delay.expected(),
+        read_delay: health.read_delay.expected(),
     }
 }
 
-/// Refuses new clients while no majority is reachable, so that they try another node at once.
-fn update_service(shared: &Shared, lacks_majority: bool) {
+/// Refuses new clients while no majority is reachable, so that they try another node at once. Without a leader the
+/// node only reports that it is not ready, because an election may end while a client waits.
+fn update_service(shared: &Shared, problems: &Problems) {
     let has_begun = shared.serving.get()
         && !shared.draining.get()
         && !shared.topology().is_replaced(shared.me());
     let Some(instance) = shared.instance.borrow().clone().filter(|_| has_begun) else { return };
-    if shared.recovery.refuses_clients.replace(lacks_majority) == lacks_majority {
-        return;
+    let lacks_majority = problems.contains_key(&Problem::NoQuorum);
+    match (shared.recovery.refuses_clients.replace(lacks_majority), lacks_majority) {
+        (false, true) => instance.refuse(no_majority()),
+        (true, false) => instance.accept(),
+        (false, false) | (true, true) => {}
     }
-    if lacks_majority {
-        instance.refuse(no_majority());
-    } else {
-        instance.accept();
+    let is_unready = lacks_majority || problems.contains_key(&Problem::NoLeader);
+    if shared.recovery.is_unready.replace(is_unready) != is_unready {
+        publish::service(shared, !is_unready);
     }
-    publish::service(shared, !lacks_majority);
 }
 
 fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) {
@@ -209,12 +228,7 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
             let context = format!("the link to {id} uses gRPC, QUIC to {address} fails: {reason}");
             problems.insert(Problem::Fallback(*id), context);
         }
-        if peer.breaker.is_open() {
-            problems.insert(
-                Problem::Unreachable(*id),
-                format!("{id} does not answer, its circuit breaker is open"),
-            );
-        }
+        problems.extend(link_problem(*id, peer));
     }
 
     // Check that each shard has a majority of reachable voters.
@@ -228,8 +242,48 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
         problems.insert(Problem::NoQuorum, no_majority().into_fields().message);
     }
 
-    // Report whether this node is slow itself.
+    // A transaction begins with a request to the leader of the system shard.
+    let is_silent = |at| knob::ready_silence_max() < now.since(at);
+    let has_peers = !shared.membership.borrow().peers.is_empty();
+    if has_peers && shared.recovery.leader_answered_at.get().is_some_and(is_silent) {
+        let context = format!("no leader of {SYSTEM_SHARD} answers: see `shardforge status`");
+        problems.insert(Problem::NoLeader, context);
+    }
+}
+
+/// Returns the worst problem of the link to a peer.
+fn link_problem(id: NodeId, peer: &Peer) -> Option<(Problem, String)> {
+    let remedy = "check the network and the firewalls between the two";
+    let round_trip = &peer.link.round_trip;
+    Some(match peer.link.route {
+        _ if peer.breaker.is_open() => {
+            (Problem::Unreachable(id), format!("{id} does not answer, its circuit breaker is open"))
+        }
+        Route::Missing => {
+            (Problem::Unreachable(id), format!("{id} sends messages, but answers none: {remedy}"))
+        }
+        Route::Through(relay) => {
+            (Problem::CutLink(id), format!("{id} is reached only through {relay}: {remedy}"))
+        }
+        Route::Direct if round_trip.lasts_above(knob::link_slow_above()) => {
+            let ms = round_trip.usual().as_millis();
+            let remedy = "check the link for loss or congestion, and both machines for load";
+            (Problem::SlowLink(id), format!("a round trip to {id} takes {ms} ms: {remedy}"))
+        }
+        Route::Direct => return None,
+    })
+}
+
+/// Reports whether this node is slow itself.
+fn examine_speed(shared: &Shared, problems: &mut Problems) {
     let health = shared.recovery.health.borrow();
+    for (what, delay) in [("read", &health.read_delay), ("sync", &health.sync_delay)] {
+        if delay.lasts_above(knob::disk_slow_above()) {
+            let ms = delay.usual().as_millis();
+            let remedy = "check the disk's limits and its other users, or use a faster one";
+            problems.insert(Problem::SlowDisk, format!("a {what} takes {ms} ms: {remedy}"));
+        }
+    }
     if health.is_slow() {
         problems.insert(
             Problem::Slow,
@@ -361,7 +415,7 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
 }
 
 /// Returns the voter that should lead the shard instead of this node, and the reason why this node should not.
-/// The reason is the first that applies: a damaged store, shutting down, a full disk, being slow.
+/// The reason is the first that applies: a damaged store, shutting down, a full disk, being slow or badly connected.
 /// Returns `None` if this node is not the leader, no reason applies, or no peer can take over.
 fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static str)> {
     let term = host.group.leads()?;
@@ -384,6 +438,9 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
             true if shared.draining.get() => "is shutting down",
             true if is_full => "has a full disk",
             true if health.is_slower_than(peer) && !peer.was_slow => "is slow",
+            true if health.connection.is_worse_than(peer.connection) && !peer.was_slow => {
+                "is badly connected"
+            }
             _ => return None,
         };
         // The peer must have an entry of this term, and may lack only a few committed entries.

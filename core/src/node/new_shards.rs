@@ -36,7 +36,8 @@ pub(super) async fn open(
     let log =
         RecoveredLog { vote: Some(vote), purged: Some(at), record, ..RecoveredLog::default() };
     let head_start =
-        Duration::from_millis(shared.config.election_timeout_ms) * knob::child_head_start();
+        shared.step.stretched(Duration::from_millis(shared.config.election_timeout_ms))
+            * knob::child_head_start();
     let opened = host::open(shared, child, log, Some(head_start)).await;
     Some((opened.map_err(|reason| shared.halt(reason)).ok()?, vote.term))
 }

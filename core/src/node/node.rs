@@ -18,8 +18,7 @@ use super::input::Input;
 use super::outbox::OnDurable;
 use super::sessions::{Sessions, api_server};
 use super::shared::Shared;
-use super::{boot, monitor};
-use super::{frame, peers};
+use super::{boot, links, monitor, peers};
 use crate::api::server::ApiServer;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::id::{NodeId, SessionId, ShardId};
@@ -283,7 +282,7 @@ impl Node {
             }
             Input::DeadlineReached | Input::BackgroundTurn => {}
             Input::PeerMessageReceived(frame) => {
-                self.stepper.enter(|| peers::receive(&shared, frame));
+                self.stepper.enter(|| peers::receive(&shared, frame, peers::Path::Direct));
             }
             Input::PeerMessageFailed(node) => {
                 self.stepper.enter(|| peers::unreachable(&shared, node));
@@ -331,6 +330,10 @@ impl Node {
             }
         }
         if let Some(token) = token {
+            if let Some(began) = self.shared.outbox.end_timed_read(token) {
+                let took = self.shared.step.now().mono.since(began);
+                self.shared.recovery.health.borrow_mut().read_delay.record(took);
+            }
             self.shared.outbox.answer(token, event);
         }
     }
@@ -379,12 +382,7 @@ impl Node {
         }
 
         // Send the messages for the other nodes, the session cells and the clients.
-        while let Some((to, messages)) = self.shared.outbox.take_messages() {
-            for messages in frame::split(messages) {
-                let frame = self.shared.frame(to, messages);
-                self.shared.outbox.push(Effect::SendPeerMessage { to, frame });
-            }
-        }
+        links::flush(&self.shared);
         publish::flush(&self.shared);
         self.shared.outbox.flush_replies();
     }

@@ -17,7 +17,9 @@ use super::effect::{Effect, LogLevel};
 use shardforge_base::border::PanicSite;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, SessionId, ShardId, Token};
 use shardforge_base::map::FixedMap;
+use shardforge_base::time::Mono;
 use shardforge_kv::knob;
+use shardforge_kv::step::ambient;
 use shardforge_kv::step::cells::CellLinks;
 use shardforge_kv::step::channel::oneshot;
 use shardforge_kv::storage::log::LogRecord;
@@ -58,6 +60,8 @@ struct Inner {
     congestion: Option<Vec<oneshot::Sender<()>>>,
     /// Bytes of the entries that the system shard has applied since the congestion began.
     system_bytes: usize,
+    /// The one read that is being timed, and when it began.
+    timed_read: Option<(Token, Mono)>,
 }
 
 impl Inner {
@@ -115,6 +119,18 @@ impl Outbox {
         inner.waiters.insert(token, sender);
         inner.effects.push_back(Effect::Storage(make(token)));
         receiver
+    }
+
+    /// Times the last requested operation as a read, unless another read is being timed.
+    pub(super) fn time_read(&self) {
+        let mut inner = self.inner.borrow_mut();
+        let token = Token(inner.next_token);
+        inner.timed_read.get_or_insert_with(|| (token, ambient::current().now().mono));
+    }
+
+    /// Returns when an answered operation began, if it is the timed read.
+    pub(super) fn end_timed_read(&self, token: Token) -> Option<Mono> {
+        self.inner.borrow_mut().timed_read.take_if(|(timed, _)| *timed == token).map(|(_, at)| at)
     }
 
     /// Passes the result of a store operation to its waiter.

@@ -12,8 +12,8 @@ use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
 use super::{
-    admin, bootstrap, copied_directory, join, leaders, merge, old_disk, quiet, repair, replicas,
-    topology,
+    admin, bootstrap, copied_directory, join, leaders, links, merge, old_disk, quiet, repair,
+    replicas, topology,
 };
 use shardforge_base::format::PEER_MESSAGE;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
@@ -25,8 +25,15 @@ use shardforge_kv::shard::topology::{NodeState, Topology};
 /// Upper bound for the size of [`PeerMessage::MarkWanted`].
 const MARK_WANTED_BYTES_MAX: usize = 16;
 
+/// How a frame has arrived.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Path {
+    Direct,
+    Relayed,
+}
+
 /// Processes a frame. Ignores it if it is a duplicate, for another node or from another cluster.
-pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
+pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame, path: Path) {
     if !shared.awake.get() {
         return;
     }
@@ -74,6 +81,12 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
                 merge::check(shared);
             }
             Ok(_) if hello_only => {} // the other messages are valid within one cluster only
+            Ok(
+                PeerMessage::Ping(..)
+                | PeerMessage::Pong(..)
+                | PeerMessage::Relay(..)
+                | PeerMessage::Relayed(..),
+            ) if path == Path::Relayed => {} // only for a direct link
             Ok(message) => dispatch(shared, from, incarnation, message),
             Err(error) => {
                 let message = format!("{from} sent an invalid message: {error}");
@@ -163,6 +176,12 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         | PeerMessage::JoinWanted(_)
         | PeerMessage::JoinAnswered(..)
         | PeerMessage::Topology(_) => {}
+        PeerMessage::Ping(incarnation, sent) => links::answer(shared, from, incarnation, sent),
+        PeerMessage::Pong(incarnation, sent) => links::answered(shared, from, incarnation, sent),
+        PeerMessage::Relay(to, frame) => links::pass_on(shared, (from, incarnation), to, frame),
+        PeerMessage::Relayed(from, incarnation, frame) => {
+            links::receive(shared, from, incarnation, frame)
+        }
         PeerMessage::MarkReached(mark) => old_disk::keep(shared, from, mark),
         PeerMessage::MarkWanted { start } => old_disk::answer(shared, from, start),
         PeerMessage::MarkKnown { start, mark, incarnation } => {
@@ -252,8 +271,8 @@ fn is_full(shared: &Shared, shard: ShardId) -> bool {
 
 /// Handles the loss of a frame to `node`: its Raft groups and the callers that wait for answers are notified.
 pub(super) fn unreachable(shared: &Rc<Shared>, node: NodeId) {
-    for host in shared.all_hosts() {
-        host.group.peer_unreachable(node);
+    for node in links::routed_over(shared, node) {
+        shared.all_hosts().iter().for_each(|host| host.group.peer_unreachable(node));
+        shared.calls.unreachable(node);
     }
-    shared.calls.unreachable(node);
 }

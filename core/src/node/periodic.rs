@@ -7,7 +7,7 @@ use super::effect::LogLevel;
 use super::gc::Collector;
 use super::message::PeerMessage;
 use super::shared::Shared;
-use super::{budgets, fences, join, leaders, monitor, moves, topology};
+use super::{budgets, delays, fences, join, leaders, monitor, moves, topology};
 use super::{closing, merge, oversize, quiet, split, undersize};
 use shardforge_kv::knob;
 use shardforge_pg_catalog::replication::subscriber::worker::check_subscriptions;
@@ -49,6 +49,7 @@ async fn send_heartbeats(shared: Rc<Shared>) {
         let formed = shared.membership.borrow().cluster.is_some();
         if formed {
             topology::follow_system_shard(&shared);
+            delays::adapt(&shared);
             monitor::tick(&shared);
             monitor::send_report(&shared);
             shared.calls.beat(&shared);

@@ -181,7 +181,10 @@ pub(super) fn answer_without_replica(
         };
         shared.send(
             to,
-            &PeerMessage::Raft(shard, RaftMessage::Reply { id, reply: RaftReply::LogEnd(end) }),
+            &PeerMessage::Raft(
+                shard,
+                RaftMessage::Reply { id, reply: RaftReply::LogEnd(end), promise_ms: 0 },
+            ),
         );
     }
 }

@@ -12,6 +12,7 @@ use super::admin::ClusterStatus;
 use super::broadcast::Questions;
 use super::cells::publish::PublishedState;
 use super::config::{CoreConfig, Tuning};
+use super::delays::Delays;
 use super::effect::{Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
 use super::input::PeerFrame;
@@ -80,6 +81,7 @@ pub(super) struct Shared {
     pub(super) topology: RefCell<Rc<Topology>>,
     pub(super) replicas: LocalReplicas,
     pub(super) leaders: Leaders,
+    pub(super) delays: Delays,
     /// Set instead of a start if the node is offline.
     pub(super) offline: RefCell<Option<Rc<Directory>>>,
     pub(super) snapshot_pace: Rc<Pace>,

@@ -74,9 +74,11 @@ impl Checker {
                 self.vote_requests.insert((node, *id));
                 self.vote_sent(node, disk, ask.ballot);
             }
-            RaftMessage::Reply { id, reply: RaftReply::Voted { ballot, granted: true, .. } }
-                if self.vote_requests.contains(&(to, *id)) =>
-            {
+            RaftMessage::Reply {
+                id,
+                reply: RaftReply::Voted { ballot, granted: true, .. },
+                ..
+            } if self.vote_requests.contains(&(to, *id)) => {
                 self.vote_sent(node, disk, *ballot);
             }
             RaftMessage::Request { .. } | RaftMessage::Reply { .. } => {}

@@ -8,6 +8,9 @@ use shardforge_core::view_sources;
 
 use crate::harness::{Client, World, new_replies};
 
+/// How many times larger the frames of the stack may be than in the released program.
+const FRAME_GROWTH: usize = if cfg!(debug_assertions) { 4 } else { 1 };
+
 fn start() -> (World, Client) {
     let mut world = World::new();
     let client = world.client();
@@ -41,7 +44,9 @@ fn routines_and_subqueries_share_one_stack() {
     let create = create.replace("r(", "depth(");
     let body = "begin if n = 0 then return 0; end if; return 1 + depth(n - 1); end";
     world.query(&client, &format!("{create} $$ {body} $$"));
-    assert_eq!(world.query(&client, "select depth(199)"), "199\nSELECT 1\n");
+    let depth = 199 / FRAME_GROWTH;
+    let replies = world.query(&client, &format!("select depth({depth})"));
+    assert_eq!(replies, format!("{depth}\nSELECT 1\n"));
     assert_fails(&mut world, &client, "select depth(-1)", "54001");
 }
 
@@ -75,7 +80,8 @@ fn the_work_of_a_chain_of_set_operations_is_linear() {
     for operator in [" union ", " except ", " intersect all ", " union select 1 except "] {
         let [short, long] = [100, 1_000].map(|count| {
             let began = work::total();
-            let replies = world.query(&client, &repeated("select #", operator, count));
+            let sql = repeated("select #", operator, count / FRAME_GROWTH);
+            let replies = world.query(&client, &sql);
             assert!(!replies.starts_with("ERROR"), "{operator}: {replies}");
             work::total() - began
         });

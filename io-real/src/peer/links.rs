@@ -44,7 +44,9 @@ use crate::stream::Examined;
 const QUEUED_FRAMES_MAX: usize = 4_096;
 /// The most bytes queued for one link.
 const QUEUED_BYTES_MAX: usize = 2 * limit::PEER_FRAME_BYTES_MAX;
+/// The shortest and the longest time limit for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// Time limit for a direct connection, with TLS and the preface. The link uses gRPC meanwhile.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -331,14 +333,19 @@ impl<N: Network> LinkTask<N> {
         let mut pause = PAUSE_MIN;
         let mut logged = String::new();
         let mut refusals = 0;
+        let mut timeout = CONNECT_TIMEOUT;
         loop {
-            let end = match self.connect().await {
+            let end = match self.connect(timeout).await {
                 Ok(exchange) => {
+                    timeout = CONNECT_TIMEOUT;
                     pause = PAUSE_MIN;
                     logged.clear();
                     self.carry(exchange).await
                 }
-                Err(reason) => End::Broken(reason),
+                Err(reason) => {
+                    timeout = next_connect_timeout(timeout, &reason);
+                    End::Broken(reason)
+                }
             };
             let is_refused = matches!(end, End::Refused(_));
             let reason = match end {
@@ -494,8 +501,8 @@ impl<N: Network> LinkTask<N> {
     }
 
     /// Starts the stream of frames. With TLS 1.3 only this call shows whether the certificate was accepted.
-    async fn connect(&self) -> Result<Exchange, String> {
-        let (channel, remote) = open(self.network.clone(), &self.address, CONNECT_TIMEOUT).await?;
+    async fn connect(&self, timeout: Duration) -> Result<Exchange, String> {
+        let (channel, remote) = open(self.network.clone(), &self.address, timeout).await?;
         let mut client =
             PeerClient::new(channel).max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX);
         let (sending, stopped) = oneshot::channel();
@@ -537,6 +544,12 @@ async fn dial<N: Network>(network: N, address: &str) -> Fallible<Examined> {
     Ok(Examined::new(stream, Some(peer)))
 }
 
+/// Doubles a time limit that has passed, because the peer may be distant or slow. The short ones return after the longest:
+/// TCP repeats its first packet in growing intervals, so a long attempt notices the end of a cut late.
+fn next_connect_timeout(timeout: Duration, reason: &str) -> Duration {
+    if reason == NO_ANSWER && timeout < CONNECT_TIMEOUT_MAX { 2 * timeout } else { CONNECT_TIMEOUT }
+}
+
 /// Opens a gRPC channel. Returns it with the IP address and the port of its other end, or a sentence for the log.
 async fn open<N: Network>(
     network: N,
@@ -545,7 +558,6 @@ async fn open<N: Network>(
 ) -> Result<(Channel, String), String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| format!("{address} is not a valid address: {error}"))?
-        .connect_timeout(timeout)
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);

@@ -46,11 +46,11 @@ const HASTY: [(&str, u32); 2] = [("attempt_timeout", 200), ("entry_sharing_wait"
 const HASTY_SHARE: f64 = 0.08;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {
-    Knob { name, is_time: false, production: production as u32, range }
+    Knob { name, is_time: false, production: production as u32, range, rounds: 0 }
 }
 
 const fn time(name: &'static str, production: u32, range: RangeInclusive<u32>) -> Knob {
-    Knob { name, is_time: true, production, range }
+    Knob { name, is_time: true, production, range, rounds: 0 }
 }
 
 fn ms(value: u32) -> Duration {
@@ -252,6 +252,18 @@ mod tests {
                 assert_eq!(drawn.values(name), [drawn.lowest(name); VARIANTS]);
             }
         }
+    }
+
+    #[test]
+    fn the_relations_hold_at_any_delay() {
+        let rounds = |name: &str| KNOBS.iter().find(|knob| knob.name == name).map(|it| it.rounds);
+        for (name, percent, other) in KNOB_BOUNDS {
+            assert!(
+                rounds(name).map(|it| 100 * it) <= rounds(other).map(|it| percent * it),
+                "{name}"
+            );
+        }
+        assert!(UNIFORM_KNOBS.iter().all(|name| rounds(name) == Some(0)));
     }
 
     #[test]

@@ -19,7 +19,8 @@ use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
 use crate::checker::{
-    bank, converged, drills, lasting, log_copies, predicate, progress, reports, retained, serial, unlocked,
+    bank, converged, drills, lasting, log_copies, predicate, progress, reports, retained, serial,
+    unlocked,
 };
 use crate::finding::{Checker, Reporter, Violation};
 use crate::history::History;
@@ -351,7 +352,11 @@ fn attack(
 }
 
 /// Initializes the cluster. Half of the runs with conditions do so under them, but without their cuts: `init` needs all nodes.
-fn start_cluster(seed: u64, world: &mut World, conditions: Option<&Conditions>) -> Result<(), Violation> {
+fn start_cluster(
+    seed: u64,
+    world: &mut World,
+    conditions: Option<&Conditions>,
+) -> Result<(), Violation> {
     let Some(conditions) = conditions else {
         world.init();
         return Ok(());

@@ -53,6 +53,7 @@ kinds! {
     Advisory: "Advisory locks.";
     Notify: "Notifications.";
     Cleanup: "Thresholds, scrubs and the removal of old records.";
+    Relay: "Frames that pass through a third node.";
 }
 
 impl PeerMessageKind {
@@ -71,9 +72,12 @@ impl PeerMessageKind {
             | PeerMessage::Founded(..)
             | PeerMessage::JoinWanted(..)
             | PeerMessage::JoinAnswered(..) => Self::Greeting,
-            PeerMessage::Beat(..) | PeerMessage::Clock(_) | PeerMessage::MarkReached(..) => {
-                Self::Health
-            }
+            PeerMessage::Relay(..) | PeerMessage::Relayed(..) => Self::Relay,
+            PeerMessage::Ping(..)
+            | PeerMessage::Pong(..)
+            | PeerMessage::Beat(..)
+            | PeerMessage::Clock(_)
+            | PeerMessage::MarkReached(..) => Self::Health,
             PeerMessage::Forget { .. } | PeerMessage::Interrupt(..) => Self::Cancel,
             PeerMessage::StatusWanted { .. }
             | PeerMessage::StatusKnown { .. }

@@ -5,6 +5,7 @@ mod aimed;
 mod cells;
 mod clocks;
 mod commits;
+mod conditions;
 mod elastic;
 mod filler;
 mod fragments;

@@ -12,8 +12,8 @@ pub const UNIFORM_KNOBS: &[&str] = &[
     "health_every",
 ];
 
-/// `(a, percent, b)`: the knob `a` of each node is at most so many percent of the knob `b` of each node. The bounds of a
-/// knob come before those that depend on it.
+/// `(a, percent, b)`: the knob `a` of each node is at most so many percent of the knob `b` of each node. The same holds for
+/// their rounds. The bounds of a knob come before those that depend on it.
 pub const KNOB_BOUNDS: &[(&str, u32, &str)] = &[
     // Safety: a node gives up its advisory locks before a new leader grants them to others.
     ("advisory_gap_max", 60, "advisory_grace"),

@@ -1,6 +1,6 @@
 //! All knobs. Each has a type, its value in production, and the range from which simulations draw it.
 //!
-//! Durations are in milliseconds.
+//! Durations are in milliseconds. A timeout with `rounds` grows by so many times the measured time of a request.
 
 use std::time::Duration;
 
@@ -14,22 +14,28 @@ knobs! {
     member_lag_max: u64 = 64, 16..=1_000;
     /// Appends with more bytes than this are sent to a silent peer only after it has replied to a probe.
     append_large_bytes: usize = 64 << 10, 1..=4_000;
+    /// A lease lasts at least so many times as long as a quorum takes. The election timeout grows in proportion.
+    lease_rounds: u32 = 5, 5..=8;
+    /// The wait for the reply of a replica grows by so many times the measured time of an append to it.
+    reply_rounds: u32 = 3, 3..=6;
+    /// After each append without a reply, the time for its bytes doubles. It does so at most this often.
+    travel_doublings_max: u32 = 5, 0..=5;
     /// Pause between two pre-votes of a replica that is to become the leader.
-    campaign_every: Duration = 15, 5..=200;
+    campaign_every: Duration = 15, 5..=200, rounds 2;
     /// Polling interval for durable entries. These waits are rare and long.
     durable_poll_every: Duration = 10, 2..=300;
     /// A group becomes quiet after so long without a request.
     quiet_after: Duration = 1_000, 5..=1_000;
     /// A quiet leader wakes up if no quorum has replied for so long. Its node closes a timestamp every second, which takes a round.
-    quiet_confirmation_age_max: Duration = 2_000, 200..=5_000;
+    quiet_confirmation_age_max: Duration = 2_000, 200..=5_000, rounds 6;
     /// A leader without a quorum pauses for so many leases, and then sends for as long.
     pause_leases: u32 = 3, 3..=6;
     /// A transfer fails after this time without a reply. The follower gets a new snapshot later.
-    transfer_silence_max: Duration = 10_000, 3_000..=10_000;
+    transfer_silence_max: Duration = 10_000, 3_000..=10_000, rounds 10;
     /// Timeout of the first request of a transfer. Until the follower replies, no snapshot is opened.
-    transfer_first_timeout: Duration = 1_000, 100..=3_000;
+    transfer_first_timeout: Duration = 1_000, 100..=3_000, rounds 4;
     /// Longest time between two copies of a request of a transfer.
-    transfer_pause_max: Duration = 2_000, 100..=2_000;
+    transfer_pause_max: Duration = 2_000, 100..=2_000, rounds 4;
     /// Entries in one AppendEntries message.
     append_entries_max: usize = limit::APPEND_ENTRIES_MAX, 2..=64;
     /// Bytes of entries in one AppendEntries message. It contains at least one entry.
@@ -88,7 +94,7 @@ knobs! {
     /// The first key of a part is cut to this length.
     gc_part_key_bytes: usize = 128, 9..=20;
     /// How long a leader waits for its proposals before a transfer. After that its locks are lost.
-    handover_wait: Duration = 200, 1..=400;
+    handover_wait: Duration = 200, 1..=400, rounds 4;
     /// Size of the locks that are handed over, in bytes. Larger tables are lost, as after a failure of the leader.
     handover_bytes_max: usize = 4 << 20, 1..=1_000;
     /// Rows of a leaf. Inserting a row moves the entries of all later rows, so the number is small.
@@ -118,10 +124,10 @@ knobs! {
     /// How often the leader of the system shard looks for silent nodes.
     liveness_check_every: Duration = 250, 50..=1_000;
     /// A node is declared dead if no heartbeat arrived for this time.
-    node_silence_max: Duration = 1_000, 400..=4_000;
+    node_silence_max: Duration = 1_000, 400..=4_000, rounds 4;
     /// If the coordinator of a transaction has not reported it for this time, its locks may be released when other
     /// transactions wait for them.
-    lock_keep: Duration = 5_000, 100..=5_000;
+    lock_keep: Duration = 5_000, 100..=5_000, rounds 10;
     /// Ended transactions that are kept, to refuse their late requests. Also the limit of `victims`.
     lock_ended_max: usize = 4_096, 1..=64;
     /// Versions of one key that are searched. A key with more counts as moved, so its reader reads again.
@@ -131,7 +137,7 @@ knobs! {
     /// How far the time may pass the limit before a request waits for a new limit, in milliseconds.
     oracle_stale_ms: u64 = 500, 1..=500;
     /// How long a transaction that changes the catalog may delay the timestamps of others.
-    oracle_hold: Duration = 50, 10..=300;
+    oracle_hold: Duration = 50, 10..=300, rounds 4;
     /// Wall clocks received longer ago than this are ignored.
     oracle_wall_fresh: Duration = 5_000, 1_000..=5_000;
     /// Entries that a leader has proposed and not applied.
@@ -145,7 +151,7 @@ knobs! {
     /// How often a leader looks for transactions without a reported outcome.
     outcome_check_every: Duration = 100, 2..=500;
     /// How long a leader waits for a report. A coordinator reports its running transactions every second.
-    outcome_report_timeout: Duration = 1_500, 1..=3_000;
+    outcome_report_timeout: Duration = 1_500, 1..=3_000, rounds 4;
     /// Pause before a failed attempt to find out an outcome is repeated.
     outcome_retry_after: Duration = 500, 20..=1_000;
     /// How often a leader asks other shards which transactions are settled.
@@ -155,7 +161,7 @@ knobs! {
     /// Reads of the store for one refresh, so that it ends within the time limit of a request.
     refresh_reads_max: usize = 160, 1..=8;
     /// How long a request waits for a new leader to become ready.
-    leader_ready_wait: Duration = 500, 1..=500;
+    leader_ready_wait: Duration = 500, 1..=500, rounds 4;
     /// The longest delay of a batch. It is shorter than the time limit of a request.
     throttle_max: Duration = 500, 1..=500;
     /// A batch of this size gets the longest delay, and a smaller one its share. With many savepoints, a batch has single rows.
@@ -164,7 +170,7 @@ knobs! {
     leader_retry_pause: Duration = 20, 5..=300;
     /// How long a position stays reserved without a renewal. After this time, the notifications of the transaction count
     /// as lost.
-    notify_reserved: Duration = 2_000, 100..=4_000;
+    notify_reserved: Duration = 2_000, 100..=4_000, rounds 10;
     /// Interval at which a node renews a position while the commit runs.
     notify_renew_every: Duration = 400, 10..=400;
     /// How long a new leader releases no notifications, so that positions are renewed in time.
@@ -182,11 +188,11 @@ knobs! {
     /// Pause between two rounds if there is no batch to remove.
     spill_check_every: Duration = 50, 10..=2_000;
     /// An open transaction without a report for this time is aborted, also if no other one waits for it.
-    spill_silence_max: Duration = 15_000, 300..=8_000;
+    spill_silence_max: Duration = 15_000, 300..=8_000, rounds 10;
     /// How long a commit delays readers at most.
-    reservation_time_max: Duration = 2_000, 5..=2_000;
+    reservation_time_max: Duration = 2_000, 5..=2_000, rounds 10;
     /// How long a pushed commit may delay readers, unless its attempts are slow.
-    reservation_time_min: Duration = 200, 1..=200;
+    reservation_time_min: Duration = 200, 1..=200, rounds 4;
     /// Maximum number of transactions with reservations in a shard.
     reservations_max: usize = 1_024, 4..=16;
     /// A shard with this number of reserved keys reserves no further ones.
@@ -203,13 +209,13 @@ knobs! {
     // Limits of the coordinator of a transaction, and of the sessions above it.
 
     /// How long a request for a read, a lock or a timestamp is repeated before it fails.
-    request_timeout: Duration = 10_000, 500..=10_000;
+    request_timeout: Duration = 10_000, 500..=10_000, rounds 40;
     /// How long a commit waits for the next answer.
-    commit_timeout: Duration = 10_000, 200..=10_000;
+    commit_timeout: Duration = 10_000, 200..=10_000, rounds 40;
     /// How often the open transactions are reported to the shards, which would otherwise release their locks.
     lock_renew_every: Duration = 1_000, 50..=3_000;
     /// How long a statement waits until the leader has released its locks.
-    advisory_release_wait: Duration = 1_000, 1..=1_000;
+    advisory_release_wait: Duration = 1_000, 1..=1_000, rounds 4;
     /// How often a release is attempted. Each attempt takes up to the timeout of a transaction's requests.
     advisory_releases_max: usize = 30, 1..=4;
     /// If a node had no contact with the leader for this time, and another leader was possible since then, that one may have
@@ -229,7 +235,7 @@ knobs! {
     /// Maximum number of attempts for one commit.
     commit_tries_max: usize = 64, 3..=8;
     /// Minimum time to find out whether a failed commit has really not happened.
-    commit_resolve_time_min: Duration = 1_000, 1..=1_000;
+    commit_resolve_time_min: Duration = 1_000, 1..=1_000, rounds 8;
     /// How long the commit of a single statement waits for a lock that the statement has not taken. This wait cannot be
     /// interrupted. After it the transaction locks its keys, and commits again.
     commit_unlocked_wait: Duration = 20, 1..=100;
@@ -244,13 +250,13 @@ knobs! {
     /// Bytes of entries that the system shard applies while the stores are congested.
     congested_system_bytes: usize = 8 << 20, 1..=2_000;
     /// How long a permit counts.
-    write_permit_time: Duration = 2_000, 10..=500;
+    write_permit_time: Duration = 2_000, 10..=500, rounds 4;
     /// How long a commit waits for a permit.
-    write_wait_max: Duration = 10_000, 1_000..=10_000;
+    write_wait_max: Duration = 10_000, 1_000..=10_000, rounds 20;
     /// A block ends with the row that reaches this size.
     export_block_bytes: usize = 1 << 20, 100..=10_000;
     /// How long `VACUUM` waits for the reports of all nodes. If an older transaction is running, it waits in vain.
-    vacuum_reports_wait: Duration = 1_000, 1..=2_000;
+    vacuum_reports_wait: Duration = 1_000, 1..=2_000, rounds 4;
     /// Unfinished scans whose cursors a transaction keeps.
     scan_cursors_max: usize = 4, 1..=2;
     /// A cursor with more bytes of rows is dropped, and its rows are read again.
@@ -266,17 +272,17 @@ knobs! {
     /// Maximum number of timestamps in one request.
     timestamp_batch_max: usize = 4_096, 1..=4;
     /// Time limit for a request to the oracle, and for that of a leader to another shard.
-    timestamp_timeout: Duration = 5_000, 400..=5_000;
+    timestamp_timeout: Duration = 5_000, 400..=5_000, rounds 20;
     /// Time limit for the first timestamp of a new leader.
-    timestamp_first_timeout: Duration = 400, 50..=2_000;
+    timestamp_first_timeout: Duration = 400, 50..=2_000, rounds 4;
     /// How long the catalog version of a grant counts as the newest one, from the time of its request.
     catalog_lease: Duration = 20, 1..=100;
     /// Spans of a read set. If there are more, those of each table or index are joined.
     read_pieces_max: usize = 8_192, 1..=16;
     /// Time limit for one attempt to send a request to a shard.
-    attempt_timeout: Duration = 1_500, 150..=3_000;
+    attempt_timeout: Duration = 1_500, 150..=3_000, rounds 12;
     /// Time limit for one attempt if no leader is cached. The chosen node may be down.
-    attempt_guess_timeout: Duration = 200, 30..=1_000;
+    attempt_guess_timeout: Duration = 200, 30..=1_000, rounds 4;
     /// After so many failures, a leader that is still not ready is removed from the cache. It may be cut off from a majority.
     attempts_unready_max: u32 = 8, 1..=8;
     /// The pause between two attempts, before it is doubled.
@@ -290,13 +296,13 @@ knobs! {
     /// The waits of a cell that are reported in that time. With more waits, each is reported less often.
     deadlock_reports_max: u32 = 32, 8..=32;
     /// How long to wait for a shard that releases locks. If it does not answer, they are kept until the transaction ends.
-    savepoint_release_time: Duration = 1_000, 1..=1_000;
+    savepoint_release_time: Duration = 1_000, 1..=1_000, rounds 4;
     /// The time between two closed timestamps.
     close_every: Duration = 1_000, 100..=2_000;
     /// A timestamp is closed at this age. An older transaction must move to a new timestamp for its commit.
-    close_after: Duration = 3_000, 1..=3_000;
+    close_after: Duration = 3_000, 1..=3_000, rounds 8;
     /// The report of another node counts for this time.
-    stale_report_ttl: Duration = 2_500, 200..=10_000;
+    stale_report_ttl: Duration = 2_500, 200..=10_000, rounds 4;
     /// A replica of this node is preferred unless it lags behind another one by more milliseconds.
     stale_own_lag_max_ms: u64 = 2_500, 0..=2_500;
     /// For this time after a transaction with `bounded_staleness`, the versions for a stale one are kept, also by VACUUM.
@@ -310,9 +316,9 @@ knobs! {
     /// Maximum number of closed tables. Uses of older ones are not delayed; only the fences at the shards protect them.
     closed_tables_max: usize = 10_000, 1..=3;
     /// How long the reservation of a block of numbers waits for a lock.
-    numbers_lock_wait: Duration = 10_000, 20..=3_000;
+    numbers_lock_wait: Duration = 10_000, 20..=3_000, rounds 20;
     /// How long a node waits for the lock of a descriptor that it publishes again.
-    publish_lock_wait: Duration = 1_000, 1..=1_000;
+    publish_lock_wait: Duration = 1_000, 1..=1_000, rounds 8;
     /// Number of fences that are requested or removed together. They share the writes of the log.
     fences_at_once: usize = 64, 1..=4;
     /// Number of tables that are locked or fenced before other sessions can run.
@@ -352,7 +358,7 @@ knobs! {
     /// A statement with a larger plan is not cached.
     plan_bytes_max: usize = 256 << 10, 1_000..=20_000;
     /// How long COMMIT waits for notifications that the session sends to itself. They then arrive before ReadyForQuery.
-    notify_own_wait: Duration = 500, 1..=500;
+    notify_own_wait: Duration = 500, 1..=500, rounds 4;
     /// Size at which buffered replies are sent, in bytes.
     reply_burst_bytes: usize = 64 << 10, 200..=10_000;
     /// How often a step of an online build is repeated after a conflict.
@@ -362,7 +368,7 @@ knobs! {
     /// The longest pause between two batches on a busy node.
     build_yield_max: Duration = 100, 1..=100;
     /// How long a session that was cancelled tries to record the end of its builds.
-    build_cancel_wait: Duration = 5_000, 1..=5_000;
+    build_cancel_wait: Duration = 5_000, 1..=5_000, rounds 10;
     /// The interval at which a node looks for builds without a session.
     build_check_every: Duration = 3_000, 200..=3_000;
     /// The bytes of recorded changes in one row of the change log.
@@ -374,7 +380,7 @@ knobs! {
     /// The interval at which a replication stream reports its position, and stores that of its consumer.
     slot_report_every: Duration = 250, 20..=1_000;
     /// How long a new slot delays the writers of a table at first, and the pause before another attempt.
-    slot_wait: Duration = 100, 20..=500;
+    slot_wait: Duration = 100, 20..=500, rounds 4;
     /// The attempts to change a slot.
     slot_attempts_max: u32 = 10, 2..=10;
     /// How long the session of a temporary slot must be missing before the slot is dropped.
@@ -412,6 +418,20 @@ knobs! {
 
     // Limits of a node's own tasks: health, repairs, placement, splits and merges.
 
+    /// The longest delay that timeouts follow.
+    round_max: Duration = 2_000, 500..=2_000;
+    /// The period in which the longest sample of a delay is taken.
+    delay_period: Duration = 900, 400..=900;
+    /// A link is given up if no ping was answered for so long.
+    link_silence_max: Duration = 1_500, 1_500..=3_000, rounds 4;
+    /// A longer round trip raises an alarm.
+    link_slow_above: Duration = 500, 100..=500;
+    /// A longer sync or read raises an alarm.
+    disk_slow_above: Duration = 250, 50..=250;
+    /// The time within which repeated elections raise an alarm.
+    election_window: Duration = 10_000, 1_000..=10_000, rounds 60;
+    /// A node is not ready if the leader of the system shard has not answered for so long.
+    ready_silence_max: Duration = 2_000, 1_000..=3_000, rounds 8;
     /// Consecutive failures that open the breaker.
     breaker_failures_max: u32 = 3, 1..=8;
     /// An open breaker lets one call pass in this time.
@@ -429,11 +449,11 @@ knobs! {
     /// Checks of the health without a completed sync after which the disk counts as failed: 20 s in production.
     stall_ticks: u32 = 80, 4..=40;
     /// How long another node's report of its health counts.
-    health_report_ttl: Duration = 1_000, 600..=3_000;
+    health_report_ttl: Duration = 1_000, 600..=3_000, rounds 4;
     /// A node that has been silent for longer gets no replica.
-    live_silence_max: Duration = 2_000, 600..=2_000;
+    live_silence_max: Duration = 2_000, 600..=2_000, rounds 4;
     /// A move to a node that has been silent for so long is given up.
-    move_abandon_after: Duration = 10_000, 600..=5_000;
+    move_abandon_after: Duration = 10_000, 600..=5_000, rounds 10;
     /// Replicas of data shards that one node receives at the same time.
     move_arrivals_max: usize = 2, 1..=8;
     /// The most bytes of two shards that merge. Each replica copies their rows while their clients wait.
@@ -449,7 +469,7 @@ knobs! {
     /// How long to wait for the end of running statements.
     drain_sessions_wait: Duration = 10_000, 10..=3_000;
     /// Time for other nodes to take over the leaderships.
-    drain_transfer_wait: Duration = 500, 1..=1_000;
+    drain_transfer_wait: Duration = 500, 1..=1_000, rounds 8;
     /// How long the call waits for the sizes of new shards.
     merge_measure_wait: Duration = 5_000, 100..=5_000;
     /// How long an operator's call waits for the end of a merge.
@@ -457,7 +477,7 @@ knobs! {
     /// How long an operator's call waits for the end of a split.
     split_call_wait: Duration = 25_000, 50..=10_000;
     /// How long to wait for the other nodes.
-    broadcast_wait: Duration = 500, 50..=1_000;
+    broadcast_wait: Duration = 500, 50..=1_000, rounds 4;
     /// How often a node divides its memory among its replicas, and looks for stores to flush.
     budget_check_every: Duration = 200, 20..=1_000;
     /// All logs of a node together may be as large as those of so many groups at their limits.
@@ -483,21 +503,21 @@ knobs! {
     /// The pause after a failure.
     merge_retry_after: Duration = 500, 50..=1_000;
     /// How long a merge may wait for its preconditions. Its shards serve meanwhile.
-    merge_preparation_max: Duration = 15_000, 200..=8_000;
+    merge_preparation_max: Duration = 15_000, 200..=8_000, rounds 20;
     /// How long a shard may be frozen without a decision. Other nodes than the leader wait so much longer for the preconditions.
-    merge_freeze_max: Duration = 1_000, 10..=3_000;
+    merge_freeze_max: Duration = 1_000, 10..=3_000, rounds 10;
     /// A follower that lacks more committed entries does not get the leadership.
     successor_lag_max: u64 = 64, 4..=1_000;
     /// For so long after a disk was full, space is freed at once until all disks are below the first watermark.
     space_recovery: Duration = 60_000, 100..=10_000;
     /// Time limit of one change of the members. The leader may have lost its majority.
-    move_change_timeout: Duration = 5_000, 20..=5_000;
+    move_change_timeout: Duration = 5_000, 20..=5_000, rounds 10;
     /// Steps without a wait. A move has at most seven.
     move_steps_max: usize = 16, 2..=8;
     /// Election timeouts for which only the leader of the parent tries to lead a child, because it has the locks.
     child_head_start: u32 = 5, 0..=5;
     /// How long the leader waits for a minority that has not created the children yet.
-    child_minority_wait: Duration = 3_000, 1..=3_000;
+    child_minority_wait: Duration = 3_000, 1..=3_000, rounds 4;
     /// How often a leader checks the size and the load of its shard.
     split_check_every: Duration = 2_000, 200..=2_000;
     /// The commits of so many checks decide.
@@ -507,11 +527,11 @@ knobs! {
     /// How often a node greets the nodes that have not answered.
     hello_every: Duration = 200, 50..=500;
     /// The time after which a repair asks again for a chunk.
-    repair_ask_again: Duration = 300, 30..=500;
+    repair_ask_again: Duration = 300, 30..=500, rounds 4;
     /// How often the first attempt of a repair asks for a chunk.
     repair_asks_first: u32 = 10, 1..=10;
     /// Time for which a source keeps an unused snapshot, and in which the own log must reach the copy.
-    repair_wait_max: Duration = 10_000, 1_000..=10_000;
+    repair_wait_max: Duration = 10_000, 1_000..=10_000, rounds 10;
     /// The log entries that a repair applies in one step.
     repair_replay_bytes: usize = 64 << 10, 100..=10_000;
     /// A node reads one chunk in each pause of a scrub, for all shards together: 2.5 MB/s in production.
@@ -521,7 +541,7 @@ knobs! {
     /// The first scrub after a start, so that a node that restarts daily has one too.
     scrub_first_after: Duration = 3_600_000, 500..=15_000;
     /// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
-    split_retire_timeout: Duration = 2_000, 5..=2_000;
+    split_retire_timeout: Duration = 2_000, 5..=2_000, rounds 4;
     /// The time between two rounds in which a node compares its replicas with the topology.
     topology_round_every: Duration = 500, 100..=500;
     /// The stores that have changed are measured once in so many rounds.
@@ -529,7 +549,7 @@ knobs! {
     /// A node that serves so many requests refuses those of statements as "not ready". Each higher rank has as many more.
     served_max: usize = 10_000, 16..=200;
     /// Timeout of a heartbeat to the leader of the system shard.
-    heartbeat_timeout: Duration = 500, 50..=500;
+    heartbeat_timeout: Duration = 500, 50..=500, rounds 4;
     /// The bytes of so much time may be sent at once after a pause.
     snapshot_burst: Duration = 250, 1..=250;
     /// Polls of tasks in one call of `Node::handle`.

@@ -23,6 +23,8 @@ pub struct Knob {
     pub production: u32,
     /// The values that simulations draw. The values between these and that of production are legal too.
     pub range: RangeInclusive<u32>,
+    /// A timeout grows by so many measured rounds: `StepHandle::round_ms`.
+    pub rounds: u32,
 }
 
 /// A value for each knob.
@@ -88,7 +90,7 @@ numbers!(u32, u64, i64, usize);
 
 /// Declares a function for each knob, and the list of all.
 macro_rules! knobs {
-    ($($(#[$doc:meta])+ $name:ident: $type:ty = $production:expr, $range:expr;)*) => {
+    ($($(#[$doc:meta])+ $name:ident: $type:ty = $production:expr, $range:expr $(, rounds $rounds:literal)?;)*) => {
         #[allow(non_camel_case_types)]
         enum Position {
             $($name),*
@@ -100,6 +102,7 @@ macro_rules! knobs {
             is_time: <$type>::IS_TIME,
             production: $production as u32,
             range: $range,
+            rounds: 0 $(+ $rounds)?,
         }),*];
 
         pub(super) const PRODUCTION: [u32; KNOBS.len()] = [$($production as u32),*];
@@ -108,7 +111,7 @@ macro_rules! knobs {
             $(#[$doc])+
             #[inline]
             pub fn $name() -> $type {
-                <$type>::of(current(Position::$name as usize))
+                <$type>::of(current(Position::$name as usize) $(+ $rounds * crate::step::ambient::round_ms())?)
             }
         )*
     };

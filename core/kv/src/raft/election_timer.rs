@@ -54,7 +54,8 @@ impl RaftGroup {
 
     /// The earliest time at which this replica may start an election, as seen at `now`.
     fn quiet_until(&self, now: Mono) -> Mono {
-        let shortest = Duration::from_millis(self.config().election_timeout_ms);
+        let shortest =
+            self.0.step.stretched(Duration::from_millis(self.config().election_timeout_ms));
         if self.leads().is_some() {
             return now + LEADER_CHECK;
         }

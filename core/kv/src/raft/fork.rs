@@ -77,7 +77,7 @@ impl RaftGroup {
                 *voter,
                 peers.next_id(),
                 RaftRequest::Sample(committed.index),
-                peers.reply_timeout,
+                peers.reply_timeout(*voter),
             )
         };
         let mut is_done = voters.is_empty();

@@ -1,13 +1,8 @@
-//! Vote gate and read lease: voters refuse other candidates for longer than their leader reads without a
-//! quorum.
+//! Vote gate: the voter's side of the read lease (`lease`).
 //!
-//! A leader may read without contacting a quorum until `last quorum acked (send time) + 0.75 × lease`. A voter
-//! votes for no other candidate for a whole `lease` after a message from its leader. After a start of its
-//! process it does not vote for a whole `lease` either, because it may have acknowledged a leader before. The
-//! remaining quarter of the lease is the margin for clocks of different rates.
-//!
-//! Each node has its own election timeout, and a restart may change it. So a leader counts on at most [`COMMON_LEASE`],
-//! and a voter keeps at least that.
+//! A voter votes for no other candidate for a whole lease after a message from its leader, and promises that in its reply. A
+//! lease grows with the measured delays, and a restart forgets the promises. So a promise is at most as long as the node's disk
+//! records, and after a start the gate stays closed for that time. [`COMMON_LEASE`] needs no record.
 //!
 //! # Source
 //!
@@ -24,7 +19,6 @@ pub(super) const COMMON_LEASE: Duration = Duration::from_millis(300);
 
 /// Conditions under which this node may vote.
 pub(super) struct VoteGate {
-    lease: Duration,
     /// No vote before this time, because this node may have acknowledged a leader before its start.
     start_until: Cell<Mono>,
     /// No vote before this time, because of the last message from a leader.
@@ -34,13 +28,10 @@ pub(super) struct VoteGate {
 }
 
 impl VoteGate {
-    /// Creates a gate. It stays closed for a lease if this node `may_have_promised` before its start not to
-    /// vote for others.
-    pub(super) fn new(now: Mono, lease: Duration, may_have_promised: bool) -> Self {
-        let lease = lease.max(COMMON_LEASE);
-        let start_until = if may_have_promised { now + lease } else { Mono::ZERO };
+    /// Creates a gate. It stays closed for the longest promise that this node may have given before its start.
+    pub(super) fn new(now: Mono, former_promise: Option<Duration>) -> Self {
+        let start_until = former_promise.map_or(Mono::ZERO, |promise| now + promise);
         Self {
-            lease,
             start_until: Cell::new(start_until),
             grant_until: Cell::new(Mono::ZERO),
             distrusted: Cell::new(false),
@@ -65,8 +56,8 @@ impl VoteGate {
 
     /// Closes the gate for a lease, because of a message from a leader. Call this before the reply is sent: the
     /// lease of the leader begins when it sends its message.
-    pub(super) fn grant(&self, now: Mono) {
-        self.grant_until.set(self.grant_until.get().max(now + self.lease));
+    pub(super) fn grant(&self, now: Mono, lease: Duration) {
+        self.grant_until.set(self.grant_until.get().max(now + lease.max(COMMON_LEASE)));
     }
 
     /// The time until which the gate is closed because of the last message from a leader.
@@ -93,15 +84,11 @@ impl VoteGate {
     }
 }
 
-/// The end of the read lease, after a quorum has acknowledged a message that the leader sent at `sent`.
-pub(super) fn lease_end(sent: Mono, lease: Duration) -> Mono {
-    sent + lease * 3 / 4
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::raft::Ballot;
+    use crate::raft::lease::lease_end;
     use shardforge_base::id::NodeId;
 
     const LEASE: Duration = Duration::from_millis(300);
@@ -123,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_restarted_voter_waits_a_whole_lease() {
-        let gate = VoteGate::new(at(1_000), LEASE, true);
+        let gate = VoteGate::new(at(1_000), Some(LEASE));
         assert!(!gate.allows(at(1_299), INCARNATION, Some(&ask(false))));
         assert!(gate.allows(at(1_300), INCARNATION, Some(&ask(false))));
         assert!(
@@ -131,16 +118,16 @@ mod tests {
             "a transfer passes the gate"
         );
         assert!(
-            VoteGate::new(at(1_000), LEASE, false).allows(at(1_000), INCARNATION, None),
+            VoteGate::new(at(1_000), None).allows(at(1_000), INCARNATION, None),
             "no promise before the start"
         );
     }
 
     #[test]
     fn the_gate_stays_closed_longer_than_the_leader_reads() {
-        let gate = VoteGate::new(at(0), LEASE, false);
-        gate.grant(at(500));
-        gate.grant(at(400));
+        let gate = VoteGate::new(at(0), None);
+        gate.grant(at(500), LEASE);
+        gate.grant(at(400), LEASE);
         assert!(!gate.allows(at(799), INCARNATION, None));
         assert!(gate.allows(at(800), INCARNATION, None));
         // The margin covers clocks whose rates differ by 20 %.
@@ -150,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_distrusted_voter_votes_only_for_a_candidate_that_compared_all_logs() {
-        let gate = VoteGate::new(at(0), LEASE, false);
+        let gate = VoteGate::new(at(0), None);
         gate.distrust();
         let compared = |incarnation| VoteAsk { longest_since: Some(incarnation), ..ask(false) };
         assert!(gate.allows(at(9_000), INCARNATION, Some(&compared(INCARNATION))));
@@ -158,12 +145,12 @@ mod tests {
             !gate.allows(at(9_000), INCARNATION, Some(&compared(INCARNATION - 1))),
             "the reply is from before a restart"
         );
-        gate.grant(at(9_000));
+        gate.grant(at(9_000), LEASE);
         assert!(
             !gate.allows(at(9_001), INCARNATION, Some(&compared(INCARNATION))),
             "a leader has a lease"
         );
-        let gate = VoteGate::new(at(0), LEASE, false);
+        let gate = VoteGate::new(at(0), None);
         gate.distrust();
         assert!(!gate.allows(at(9_000), INCARNATION, None), "it must not start an election");
         assert!(!gate.allows(at(9_000), INCARNATION, Some(&ask(false))));

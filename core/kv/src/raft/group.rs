@@ -16,7 +16,8 @@ use openraft::{Config, Raft, SnapshotPolicy, StepDownPolicy};
 
 use super::convert;
 use super::error::{ProposeError, RaftError, ReadError};
-use super::gate::{COMMON_LEASE, VoteGate, lease_end};
+use super::gate::VoteGate;
+use super::lease::Acknowledgements;
 use super::log::LogHandle;
 use super::machine::MachineAdapter;
 use super::message::StoredMembership;
@@ -26,6 +27,7 @@ use super::purge::LogBudget;
 use super::quiet::GroupActivity;
 use super::snapshot_receiver::Incoming;
 use super::status::LeaderState;
+use super::timing::RaftTiming;
 use super::types::{CommittedLeader, PositionCell, ProposalCloser, ProposedCommand, TypeConfig};
 use crate::step::channel::watch;
 use crate::step::{Mutex, StepHandle, ambient};
@@ -45,7 +47,8 @@ pub struct GroupConfig {
     /// Incarnation of this node's process. Two runs of the process must never have the same one.
     pub incarnation: Incarnation,
     /// Shortest election timeout in ms. A follower starts an election 2.5 to 3 times this value after the last
-    /// message from its leader: after a lease of 1.5 times and a random timeout of 1 to 1.5 times.
+    /// message from its leader: after a lease of 1.5 times and a random timeout of 1 to 1.5 times. All are times of the
+    /// stepper's slow clock.
     pub election_timeout_ms: u64,
     /// Heartbeat interval in ms, at most a third of the election timeout.
     pub heartbeat_ms: u64,
@@ -57,6 +60,8 @@ pub struct GroupConfig {
     pub lease_reads: bool,
     /// Set if the group has just been created with a vote for no node. It starts no election by itself for this time.
     pub newborn: Option<Duration>,
+    /// What the node has measured.
+    pub timing: Rc<RaftTiming>,
 }
 
 impl GroupConfig {
@@ -76,12 +81,13 @@ impl GroupConfig {
             },
             lease_reads: true,
             newborn: None,
+            timing: Rc::default(),
         }
     }
 
-    /// How long a voter votes for no other candidate after a message from its leader.
-    pub fn lease(&self) -> Duration {
-        Duration::from_millis(self.election_timeout_ms * 3 / 2)
+    /// Returns the shortest lease for an election timeout.
+    pub fn lease_of(election_timeout_ms: u64) -> Duration {
+        Duration::from_millis(election_timeout_ms * 3 / 2)
     }
 
     fn raft_config(&self) -> Result<Config, RaftError> {
@@ -96,8 +102,8 @@ impl GroupConfig {
             cluster_name: String::new(),
             election_timeout_min: self.election_timeout_ms,
             election_timeout_max: lease_ms,
-            heartbeat_interval: self.heartbeat_ms,
-            // A task of this module sends the heartbeats at aligned times.
+            // A task of this module sends the heartbeats at aligned times. After this time openraft warns of a late reply.
+            heartbeat_interval: self.election_timeout_ms - self.heartbeat_ms,
             enable_heartbeat: false,
             // No heartbeat to a follower that has acknowledged a message sent within the last half interval.
             heartbeat_min_interval: Some(self.heartbeat_ms / 2),
@@ -210,7 +216,9 @@ impl RaftGroup {
         let stored = || ports.machine.applied().membership.membership;
         let members = log.borrow().last_membership().unwrap_or_else(stored);
         let sole_voter = members.is_sole_voter(config.node);
-        let gate = VoteGate::new(step.now().mono, config.lease(), may_have_promised && !sole_voter);
+        let former_promise =
+            (may_have_promised && !sole_voter).then(|| config.timing.promise_max());
+        let gate = VoteGate::new(step.now().mono, former_promise);
         if suspect && !sole_voter {
             gate.distrust();
         }
@@ -223,7 +231,9 @@ impl RaftGroup {
             machine: ports.machine,
             log: log.clone(),
             incarnation: Cell::new(config.incarnation.0),
-            reply_timeout: Duration::from_millis(config.election_timeout_ms / 2),
+            reply_timeout_min: Duration::from_millis(config.election_timeout_ms / 2),
+            timing: Rc::clone(&config.timing),
+            acknowledgements: Acknowledgements::default(),
             asked: Cell::new(0),
             waiting: RefCell::default(),
             transfers: RefCell::default(),
@@ -321,7 +331,7 @@ impl RaftGroup {
             return;
         }
         let group = self.clone();
-        let wait = self.0.step.sleep(2 * self.0.config.lease());
+        let wait = self.0.step.sleep(2 * self.lease());
         self.start(async move {
             wait.await;
             for (term, closer) in group.0.proposals.borrow().iter() {
@@ -387,7 +397,7 @@ impl RaftGroup {
             }
             // The entry was truncated from this node's log. Another node may still have it.
             Ok(Err(_)) => {
-                let wait = 2 * self.0.config.lease();
+                let wait = 2 * self.lease();
                 Err(self.await_outcome(position.get(), wait).await)
             }
             Err(_) => Err(self.await_outcome(position.get(), Duration::ZERO).await),
@@ -443,7 +453,7 @@ impl RaftGroup {
         let index = read.index();
         let mut applied = self.0.machine.watch_applied();
         let reached = applied.wait_for(|at| Some(index) <= at.map(|at| at.index));
-        match self.0.step.timeout(2 * self.0.config.lease(), reached).await {
+        match self.0.step.timeout(2 * self.lease(), reached).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ReadError::NoQuorum),
         }
@@ -469,30 +479,18 @@ impl RaftGroup {
         self.leads().is_some_and(|term| self.serves_in(term))
     }
 
-    fn serves_in(&self, term: u64) -> bool {
+    pub(super) fn serves_in(&self, term: u64) -> bool {
         self.0.machine.applied().is_some_and(|at| at.term == term)
     }
 
-    /// Whether a read at `now` may be served without contacting a quorum. This requires that the node serves as
-    /// leader, and that a quorum acknowledged a message which it sent less than three quarters of a lease ago.
-    ///
-    /// `now` is the time on the boot clock, taken after the read request was received.
-    pub fn lease_valid(&self, now: Mono) -> bool {
-        let Some(term) = self.leads() else { return false };
-        if !self.0.config.lease_reads
-            || !self.serves_in(term)
-            || self.0.void_term.get() == Some(term)
-        {
-            return false;
-        }
-        if self.is_sole_voter() {
-            return true;
-        }
-        let acked = self.0.data.borrow().last_quorum_acked;
-        let lease = self.0.config.lease().min(COMMON_LEASE);
-        let Some(acked) = acked else { return false };
-        let sent = acked.into_inner().0;
-        now < lease_end(sent, lease)
+    /// How long a voter votes for no other candidate after a message from its leader, at the present delays.
+    pub(super) fn lease(&self) -> Duration {
+        self.0.step.stretched(GroupConfig::lease_of(self.0.config.election_timeout_ms))
+    }
+
+    /// Whether the leader of a term has begun to transfer its leadership. Only the last such term is known.
+    pub fn was_transferred(&self, term: u64) -> bool {
+        self.0.void_term.get() == Some(term)
     }
 
     pub(super) fn is_sole_voter(&self) -> bool {

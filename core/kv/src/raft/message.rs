@@ -174,6 +174,8 @@ pub enum RaftMessage {
         id: RequestId,
         /// Content of the reply.
         reply: RaftReply,
+        /// If the reply acknowledges an append: for how long after its arrival the sender votes for no other candidate, in ms.
+        promise_ms: u32,
     },
 }
 

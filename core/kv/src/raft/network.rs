@@ -27,10 +27,12 @@ use openraft::storage::Snapshot;
 use openraft::{OptionalSend, errors};
 
 use super::convert;
+use super::lease::Acknowledgements;
 use super::log::LogHandle;
 use super::machine::SnapshotHandle;
 use super::message::{LogEnd, MemberInfo, RaftMessage, RaftReply, RaftRequest, RequestId, VoteAsk};
 use super::ports::{StateMachine, Transport};
+use super::timing::RaftTiming;
 use super::transfer::Transfers;
 use super::types::{CommittedLeader, TypeConfig, Vote};
 use crate::knob;
@@ -48,8 +50,10 @@ pub(super) struct Peers {
     pub(super) machine: Rc<dyn StateMachine>,
     pub(super) log: LogHandle,
     pub(super) incarnation: Cell<u64>,
-    /// Timeout of requests for the end of a log, and the minimum for appends and snapshots.
-    pub(super) reply_timeout: Duration,
+    /// See [`Self::reply_timeout`].
+    pub(super) reply_timeout_min: Duration,
+    pub(super) timing: Rc<RaftTiming>,
+    pub(super) acknowledgements: Acknowledgements,
     pub(super) asked: Cell<u64>,
     pub(super) waiting: RefCell<BTreeMap<RequestId, Asked>>,
     pub(super) transfers: Transfers,
@@ -66,6 +70,8 @@ pub(super) struct Peers {
 
 pub(super) struct Asked {
     target: NodeId,
+    /// The term of an append, and when it was sent.
+    append: Option<(u64, Mono)>,
     answer: oneshot::Sender<Answer>,
 }
 
@@ -96,6 +102,11 @@ impl Peers {
         RequestId { incarnation: self.incarnation.get(), number }
     }
 
+    /// Returns how long to wait for the reply to a short request.
+    pub(super) fn reply_timeout(&self, peer: NodeId) -> Duration {
+        self.reply_timeout_min + self.timing.allowance(peer)
+    }
+
     /// Sends a request and returns its reply.
     pub(super) async fn ask(
         &self,
@@ -104,8 +115,12 @@ impl Peers {
         request: RaftRequest,
         wait: Duration,
     ) -> Result<RaftReply, Silence> {
+        let append = match &request {
+            RaftRequest::Append { ballot, .. } => Some((ballot.term, self.step.now().mono)),
+            _ => None, // no other request gets a promise
+        };
         self.transport.send(self.group, target, RaftMessage::Request { id, request });
-        self.listen(target, id, wait).await
+        self.await_reply(target, id, append, wait).await
     }
 
     /// Waits for a further reply to a request that was already sent.
@@ -115,8 +130,18 @@ impl Peers {
         id: RequestId,
         wait: Duration,
     ) -> Result<RaftReply, Silence> {
+        self.await_reply(target, id, None, wait).await
+    }
+
+    async fn await_reply(
+        &self,
+        target: NodeId,
+        id: RequestId,
+        append: Option<(u64, Mono)>,
+        wait: Duration,
+    ) -> Result<RaftReply, Silence> {
         let (answer, receiver) = oneshot::channel();
-        self.waiting.borrow_mut().insert(id, Asked { target, answer });
+        self.waiting.borrow_mut().insert(id, Asked { target, append, answer });
         let _remove = RemoveOnDrop(self, id);
         match self.step.timeout(wait, receiver).await {
             Ok(Ok(Answer::Reply(reply))) => Ok(reply),
@@ -127,7 +152,8 @@ impl Peers {
 
     /// Returns the end of a peer's log, or `None` if the peer does not reply in time.
     pub(super) async fn log_end(&self, peer: NodeId) -> Option<LogEnd> {
-        let asked = self.ask(peer, self.next_id(), RaftRequest::LogEnd, self.reply_timeout).await;
+        let asked =
+            self.ask(peer, self.next_id(), RaftRequest::LogEnd, self.reply_timeout(peer)).await;
         match asked {
             Ok(RaftReply::LogEnd(end)) => Some(end),
             _ => None,
@@ -135,7 +161,13 @@ impl Peers {
     }
 
     /// Passes a reply to the pending request, if there is one.
-    pub(super) fn answered(&self, from: NodeId, id: RequestId, reply: RaftReply) {
+    pub(super) fn answered(
+        &self,
+        from: NodeId,
+        id: RequestId,
+        reply: RaftReply,
+        promise: Duration,
+    ) {
         self.silent_since.borrow_mut().remove(&from);
         let asked = {
             let mut waiting = self.waiting.borrow_mut();
@@ -145,6 +177,12 @@ impl Peers {
             }
         };
         if let Some(asked) = asked {
+            if let Some((term, sent)) = asked.append
+                && let RaftReply::Appended | RaftReply::AppendedUpTo(_) | RaftReply::Conflict =
+                    reply
+            {
+                self.acknowledgements.record(from, term, sent, promise);
+            }
             // The requesting task may have ended.
             let _ = asked.answer.send(Answer::Reply(reply));
         }
@@ -187,11 +225,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: NodeId, _node: &MemberInfo) -> Client {
-        Client { peers: self.0.clone(), target, silent: false }
+        Client { peers: self.0.clone(), target, silent: false, travel_doublings: 0 }
     }
 }
 
-/// Slowest network and disk for which timeouts are sufficient, in bytes per millisecond.
+/// Slowest network and disk for which the first timeout of an append is sufficient, in bytes per millisecond.
 const BYTES_A_MS: usize = 4 << 10;
 
 /// Sends openraft's requests to one peer.
@@ -200,6 +238,8 @@ pub(super) struct Client {
     pub(super) target: NodeId,
     /// Whether the last append got no reply.
     silent: bool,
+    /// How often the time for the bytes of an append is doubled, because earlier ones were too slow.
+    travel_doublings: u32,
 }
 
 impl Client {
@@ -215,6 +255,23 @@ impl Client {
                 RPCError::Unreachable(Unreachable::from_string("peer is unreachable"))
             }
         }
+    }
+
+    /// Returns the timeout of a vote, a transfer or a part of a snapshot.
+    fn long_timeout(&self, option: &RPCOption) -> Duration {
+        option.hard_ttl().max(self.peers.reply_timeout_min)
+            + self.peers.timing.allowance(self.target)
+    }
+
+    /// Gives the bytes of later appends more time after a timeout, and less after an early reply.
+    fn adapt_travel(&mut self, reply: &Result<RaftReply, RPCError<TypeConfig>>, is_early: bool) {
+        self.travel_doublings = match reply {
+            Err(RPCError::Timeout(_)) => {
+                (self.travel_doublings + 1).min(knob::travel_doublings_max())
+            }
+            Ok(_) if is_early => self.travel_doublings.saturating_sub(1),
+            Ok(_) | Err(_) => self.travel_doublings,
+        };
     }
 
     /// Error for a reply that does not fit the request. openraft treats it like a lost reply.
@@ -255,7 +312,7 @@ impl Client {
     /// request without that effect until it answers.
     async fn await_contact(&self) -> Result<(), RPCError<TypeConfig>> {
         let since = self.peers.silent_since.borrow().get(&self.target).copied();
-        let wait = self.peers.reply_timeout;
+        let wait = self.peers.reply_timeout(self.target);
         if since.is_some_and(|since| wait <= self.peers.step.now().mono.since(since)) {
             Box::pin(self.ask(RaftRequest::LogEnd, RPCTypes::AppendEntries, wait)).await?;
         }
@@ -269,7 +326,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let first = rpc.entries.first().map(|entry| entry.log_id.index);
         if first.is_some_and(|first| first < self.peers.log.given_up()) {
@@ -278,7 +335,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         self.await_contact().await?;
         let request = convert::append_request(&rpc);
-        let wait = option.hard_ttl().max(self.peers.reply_timeout);
+        let wait = self.peers.reply_timeout(self.target);
         let bytes: usize = rpc.entries.iter().map(convert::entry_bytes).sum();
         // Without a probe, a peer that does not reply would be sent the same megabytes again and again.
         if self.silent && knob::append_large_bytes() < bytes {
@@ -298,8 +355,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if let Some(first) = first {
             self.peers.appends.borrow_mut().insert(self.target, first);
         }
-        let travel = Duration::from_millis((bytes / BYTES_A_MS) as u64);
+        let travel =
+            Duration::from_millis((bytes / BYTES_A_MS) as u64) * (1 << self.travel_doublings);
+        let sent = self.peers.step.now().mono;
         let reply = self.ask(request, RPCTypes::AppendEntries, wait + travel).await;
+        if !travel.is_zero() {
+            self.adapt_travel(&reply, self.peers.step.now().mono.since(sent) < travel / 4);
+        }
         if first.is_some() {
             self.peers.appends.borrow_mut().remove(&self.target);
         }
@@ -335,7 +397,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         crate::mark!(VoteAsked, self.peers.group);
         let request = RaftRequest::Vote(self.vote_ask(&rpc));
-        let reply = self.ask(request, RPCTypes::Vote, option.hard_ttl()).await?;
+        let reply = self.ask(request, RPCTypes::Vote, self.long_timeout(&option)).await?;
         convert::vote_response(&reply).ok_or_else(|| self.unexpected_reply())
     }
 
@@ -346,7 +408,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         crate::mark!(PreVoteAsked, self.peers.group);
         let request = RaftRequest::PreVote(self.vote_ask(&rpc));
-        let reply = self.ask(request, RPCTypes::Vote, option.hard_ttl()).await?;
+        let reply = self.ask(request, RPCTypes::Vote, self.long_timeout(&option)).await?;
         convert::vote_response(&reply).ok_or_else(|| self.unexpected_reply())
     }
 
@@ -357,7 +419,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let wait = option.hard_ttl().max(self.peers.reply_timeout);
+        let wait = self.long_timeout(&option);
         let after = convert::positions(snapshot.meta.last_log_id.as_ref());
         let transfer = pin!(self.send_snapshot(vote, after, wait));
         match select(transfer, pin!(cancel)).await {
@@ -377,7 +439,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             last_log: convert::positions(req.last_log_id()),
         };
         // openraft only writes the result to its trace log.
-        match self.ask(request, RPCTypes::TransferLeader, option.hard_ttl()).await? {
+        match self.ask(request, RPCTypes::TransferLeader, self.long_timeout(&option)).await? {
             RaftReply::Transferred(_) => Ok(Ok(())),
             _ => Err(self.unexpected_reply()),
         }

@@ -53,7 +53,7 @@ impl RaftGroup {
         let weak = Rc::downgrade(&self.0);
         let step = self.0.step.clone();
         // The followers that may stand have done so by then.
-        let wait = 4 * self.config().lease();
+        let wait = 4 * self.lease();
         self.start(async move {
             loop {
                 step.sleep(wait).await;

@@ -91,7 +91,7 @@ impl RaftGroup {
         match term {
             Some(_) => {
                 self.0.activity.is_quiet.set(true);
-                self.0.gate.grant(now);
+                self.0.gate.grant(now, self.lease());
             }
             None => self.wake(),
         }
@@ -101,24 +101,17 @@ impl RaftGroup {
     /// Handles the report of a node that it is the quiet leader of a term.
     pub fn hear_quiet(&self, leader: NodeId, term: u64) {
         if self.0.log.borrow().vote() == Some(Ballot { term, node: leader, committed: true }) {
-            self.0.gate.grant(self.0.step.now().mono);
+            self.0.gate.grant(self.0.step.now().mono, self.lease());
             self.0.activity.follows_quietly.set(true);
         }
-    }
-
-    /// Returns when this leader sent the last message that a quorum has acknowledged.
-    fn confirmed_at(&self) -> Option<Mono> {
-        self.0.data.borrow().last_quorum_acked.map(|at| at.into_inner().0)
     }
 
     /// Whether this leader has been quiet, and no quorum has replied since. openraft refuses proposals then, unless the leader
     /// is the sole voter.
     pub(super) fn is_waking(&self, now: Mono) -> bool {
         let (_, since) = self.0.activity.awake.get();
-        now.since(since) < self.config().lease()
-            && self
-                .confirmed_at()
-                .is_some_and(|at| at < since && self.config().lease() / 2 < now.since(at))
+        now.since(since) < self.lease()
+            && self.confirmed_at().is_some_and(|at| at < since && self.lease() / 2 < now.since(at))
             && !self.is_sole_voter()
     }
 
@@ -134,7 +127,7 @@ impl RaftGroup {
             activity.awake.set((term, now));
         }
         let since = activity.awake.get().1.max(self.confirmed_at().unwrap_or(Mono::ZERO));
-        let lease = self.config().lease();
+        let lease = self.lease();
         let late = now.since(since).checked_sub(lease);
         late.is_some_and(|late| {
             (late.as_nanos() / (knob::pause_leases() * lease).as_nanos()).is_multiple_of(2)
@@ -150,6 +143,8 @@ impl RaftGroup {
         let voters = self.members().membership.voter_ids();
         let leader = self.leader();
         let earlier = voters.range(..self.config().node).filter(|voter| Some(**voter) != leader);
-        Duration::from_millis(self.config().heartbeat_ms * earlier.count() as u64)
+        self.0
+            .step
+            .stretched(Duration::from_millis(self.config().heartbeat_ms * earlier.count() as u64))
     }
 }

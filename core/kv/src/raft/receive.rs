@@ -1,5 +1,7 @@
 //! Handles messages from peers. Each request is processed by a task that sends the reply.
 
+use std::time::Duration;
+
 use openraft::raft::TransferLeaderRequest;
 
 use super::convert;
@@ -11,16 +13,23 @@ impl RaftGroup {
     /// Handles a message from a peer. An invalid message has no more effect than a lost one.
     pub fn receive(&self, from: NodeId, message: RaftMessage) {
         match message {
-            RaftMessage::Reply { id, reply } => {
-                self.inner().peers.answered(from, id, reply);
+            RaftMessage::Reply { id, reply, promise_ms } => {
+                self.inner().peers.answered(
+                    from,
+                    id,
+                    reply,
+                    Duration::from_millis(promise_ms.into()),
+                );
             }
             RaftMessage::Request { id, request } => {
                 let group = self.clone();
                 let answer = async move {
+                    let promise = group.lease().min(group.config().timing.promise_max());
+                    let promise_ms = u32::try_from(promise.as_millis()).unwrap_or(u32::MAX);
                     // An invalid request gets no reply.
                     if let Some(reply) = group.answer(from, id, request).await {
                         let peers = &group.inner().peers;
-                        let reply = RaftMessage::Reply { id, reply };
+                        let reply = RaftMessage::Reply { id, reply, promise_ms };
                         peers.transport.send(peers.group, from, reply);
                     }
                 };
@@ -50,7 +59,7 @@ impl RaftGroup {
                 // The gate must be closed before the reply is sent, because the leader's lease begins when it
                 // sends its request.
                 if self.inner().log.borrow().vote().is_none_or(|vote| vote.term <= ballot.term) {
-                    self.inner().gate.grant(self.inner().step.now().mono);
+                    self.inner().gate.grant(self.inner().step.now().mono, self.lease());
                     self.inner().activity.follows_quietly.set(false);
                     self.inner().incoming.borrow_mut().drop_older(ballot.term);
                 }

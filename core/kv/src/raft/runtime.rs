@@ -10,14 +10,14 @@ use openraft_rt::{AsyncRuntime, OptionalSend};
 use rand_core::TryRng;
 
 use super::runtime_channel::{StepMpsc, StepOneshot, StepWatch};
-use crate::step::{Elapsed, JoinError, Mutex, Sleep, StepHandle, TaskHandle, Timeout, ambient};
+use crate::step::{Elapsed, JoinError, Mutex, SlowSleep, StepHandle, TaskHandle, Timeout, ambient};
 use shardforge_base::time::Mono;
 
 /// Runtime of the stepper that is currently entered. It has no state, because openraft calls static methods.
 #[derive(Debug)]
 pub(super) struct StepRuntime;
 
-/// A time on the stepper's clock.
+/// A time on the stepper's slow clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub(super) struct StepInstant(pub(super) Mono);
 
@@ -56,7 +56,7 @@ impl Sub<Self> for StepInstant {
 
 impl openraft_rt::Instant for StepInstant {
     fn now() -> Self {
-        Self(ambient::current().now().mono)
+        Self(ambient::current().slow_now())
     }
 
     fn checked_add(&self, duration: Duration) -> Option<Self> {
@@ -94,10 +94,10 @@ impl TryRng for StepRng {
 impl AsyncRuntime for StepRuntime {
     type JoinError = JoinError;
     type JoinHandle<T: OptionalSend + 'static> = TaskHandle<T>;
-    type Sleep = Sleep;
+    type Sleep = SlowSleep;
     type Instant = StepInstant;
     type TimeoutError = Elapsed;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T, SlowSleep>;
     type ThreadLocalRng = StepRng;
     type Mpsc = StepMpsc;
     type Watch = StepWatch;
@@ -113,25 +113,27 @@ impl AsyncRuntime for StepRuntime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        ambient::current().sleep(duration)
+        let step = ambient::current();
+        step.slow_sleep_until(step.slow_now() + duration)
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        ambient::current().sleep_until(deadline.0)
+        ambient::current().slow_sleep_until(deadline.0)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        ambient::current().timeout(duration, future)
+        let step = ambient::current();
+        step.slow_timeout_at(step.slow_now() + duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        ambient::current().timeout_at(deadline.0, future)
+        ambient::current().slow_timeout_at(deadline.0, future)
     }
 
     fn is_panic(_join_error: &Self::JoinError) -> bool {

@@ -63,13 +63,23 @@ pub enum Problem {
     DiskStalled,
     /// The node or its disk is much slower than a peer.
     Slow,
+    /// Syncs or reads take far longer than on a usual disk.
+    SlowDisk,
+    /// The round trip to this node is longer than between continents.
+    SlowLink(NodeId),
+    /// Messages for this node pass through a third one.
+    CutLink(NodeId),
+    /// A shard holds one election after the other.
+    Elections,
+    /// The leader of the system shard does not answer, so no statement can begin.
+    NoLeader,
     /// The store of this replica is damaged.
     Damaged(ShardId),
     /// The replicas have different checksums, and none is that of a majority.
     Diverged(ShardId),
     /// This node leads the shard, and another replica should.
     UnfitLeader(ShardId),
-    /// The circuit breaker for this node is open.
+    /// No route to this node works.
     Unreachable(NodeId),
     /// This node has started from an old copy of its disk.
     OldDisk,
@@ -128,14 +138,21 @@ impl DatabaseError {
             | Problem::DiskFull
             | Problem::WritesRefused
             | Problem::DiskStalled
+            | Problem::SlowDisk
             | Problem::Damaged(_)
             | Problem::OldDisk
             | Problem::Indivisible(_)
             | Problem::Diverged(_) => ErrorFamily::Storage,
-            Problem::Slow | Problem::UnfitLeader(_) | Problem::NoQuorum => ErrorFamily::Consensus,
-            Problem::Unreachable(_) | Problem::Fallback(_) | Problem::Replication => {
-                ErrorFamily::Network
-            }
+            Problem::Slow
+            | Problem::Elections
+            | Problem::NoLeader
+            | Problem::UnfitLeader(_)
+            | Problem::NoQuorum => ErrorFamily::Consensus,
+            Problem::Unreachable(_)
+            | Problem::SlowLink(_)
+            | Problem::CutLink(_)
+            | Problem::Fallback(_)
+            | Problem::Replication => ErrorFamily::Network,
             Problem::InvalidConfiguration
             | Problem::WrongClock
             | Problem::ClockStep
@@ -153,6 +170,11 @@ impl DatabaseError {
             Problem::DiskStalled => RecoveryStrategy::Stop,
             Problem::WritesRefused
             | Problem::Slow
+            | Problem::SlowDisk
+            | Problem::SlowLink(_)
+            | Problem::CutLink(_)
+            | Problem::Elections
+            | Problem::NoLeader
             | Problem::WrongClock
             | Problem::ClockStep
             | Problem::TimestampOffset

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::delay::DelayEstimate;
 use crate::knob;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, ShardId};
@@ -20,6 +21,9 @@ const AMPLE_BYTES: u64 = 8 << 30;
 const TICKS: usize = 7;
 /// So many ticks without a sync repeat the duration of the last one. A slow node starts few syncs, and would seem fast.
 const REPEATED_TICKS: u32 = 3;
+/// A node has the clients if it begins so many times the transactions of another one, and so many more in a second.
+const RATE_FACTOR: u64 = 2;
+const RATE_MARGIN: u64 = 20;
 
 /// Limits for the used part of a disk, in percent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -103,6 +107,36 @@ pub struct ReplicaHealth {
     pub bytes: Option<u64>,
 }
 
+/// How well a node is placed for leading shards.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Connection {
+    /// The time in which a majority of each of its groups answers an append.
+    pub quorum_round: Duration,
+    /// The number of peers that it reaches only through a third node.
+    pub cut_links: u32,
+    /// The number of transactions that it begins in a second.
+    pub transactions_per_s: u64,
+}
+
+impl Connection {
+    /// Whether this node begins far more transactions than another one. Background tasks begin some, too.
+    pub fn has_the_clients_of(self, other: Self) -> bool {
+        RATE_FACTOR * other.transactions_per_s + RATE_MARGIN < self.transactions_per_s
+    }
+
+    /// Whether another node should lead instead: it has fewer cut links, or is much nearer to a majority. A distant node with
+    /// most clients is still the best leader for them.
+    pub fn is_worse_than(self, other: Self) -> bool {
+        let is_distant = is_much_longer(self.quorum_round, other.quorum_round);
+        other.cut_links < self.cut_links
+            || other.cut_links == self.cut_links && is_distant && !self.has_the_clients_of(other)
+    }
+}
+
+fn is_much_longer(delay: Duration, other: Duration) -> bool {
+    knob::slow_delay_min().max(other.saturating_mul(knob::slow_factor())) <= delay
+}
+
 /// What a node sends to its peers with each heartbeat.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct HealthReport {
@@ -110,7 +144,7 @@ pub struct HealthReport {
     pub space: SpaceLevel,
     /// The usual wait for its log or its thread.
     pub delay: Duration,
-    /// It has been slow recently.
+    /// It has been slow or badly connected recently.
     pub was_slow: bool,
     /// Its replicas.
     pub replicas: BTreeMap<ShardId, ReplicaHealth>,
@@ -118,8 +152,14 @@ pub struct HealthReport {
     pub revision: u64,
     /// The newest cluster version that its program supports.
     pub version_max: ClusterVersion,
-    /// The number of transactions that it begins in a second.
-    pub transactions_per_s: u64,
+    /// Its distance from the others, and its load.
+    pub connection: Connection,
+    /// The expected round trip of each of its links that works in both directions.
+    pub links: BTreeMap<NodeId, Duration>,
+    /// The expected time until an append to its log is durable.
+    pub sync_delay: Duration,
+    /// The expected time of a read from a store.
+    pub read_delay: Duration,
 }
 
 /// Measurements of this node, and the reports of the others.
@@ -127,6 +167,12 @@ pub struct HealthReport {
 pub struct HealthChecker {
     /// The last measurement of the disk.
     pub space: DiskSpace,
+    /// The time until an append to the log is durable.
+    pub sync_delay: DelayEstimate,
+    /// The time of a read from a store.
+    pub read_delay: DelayEstimate,
+    /// The distance and the load of this node.
+    pub connection: Connection,
     /// The ticket whose sync is being timed, with the time of its append.
     timed: Option<(u64, Mono)>,
     syncs: (u32, Duration),
@@ -151,6 +197,7 @@ impl HealthChecker {
         if let Some((_, began)) = self.timed.take_if(|(timed, _)| *timed <= ticket) {
             self.syncs = (self.syncs.0 + 1, self.syncs.1 + now.since(began));
             self.last_sync = (now.since(began), 0);
+            self.sync_delay.record(now.since(began));
         }
     }
 
@@ -174,7 +221,10 @@ impl HealthChecker {
         self.delays[TICKS - 1] = late.max(waiting).max(sum.checked_div(count).unwrap_or(repeated));
         self.stalled_ticks += u32::from(self.timed.is_some() && space < SpaceLevel::Full);
         self.peers.retain(|_, (at, _)| now.since(*at) < knob::health_report_ttl() + late);
-        if self.is_slow() {
+        let is_better = |peer: &HealthReport| {
+            !peer.replicas.is_empty() && self.connection.is_worse_than(peer.connection)
+        };
+        if self.is_slow() || self.peers().any(|(_, peer)| is_better(peer)) {
             self.penalty_until = now + knob::slow_penalty();
         }
     }
@@ -188,7 +238,7 @@ impl HealthChecker {
 
     /// Whether this node is much slower than a peer.
     pub fn is_slower_than(&self, peer: &HealthReport) -> bool {
-        knob::slow_delay_min().max(peer.delay.saturating_mul(knob::slow_factor())) <= self.delay()
+        is_much_longer(self.delay(), peer.delay)
     }
 
     /// Whether a peer with replicas is much faster.
@@ -196,7 +246,7 @@ impl HealthChecker {
         self.peers().any(|(_, peer)| !peer.replicas.is_empty() && self.is_slower_than(peer))
     }
 
-    /// Whether the node has been slow recently.
+    /// Whether the node has been slow or badly connected recently.
     pub fn was_slow(&self, now: Mono) -> bool {
         now < self.penalty_until
     }

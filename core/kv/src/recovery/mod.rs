@@ -7,5 +7,6 @@
 
 pub mod breaker;
 pub mod coordinator;
+pub mod delay;
 pub mod error;
 pub mod health;

@@ -61,6 +61,12 @@ pub fn current() -> StepHandle {
     }
 }
 
+/// Returns [`StepHandle::round_ms`] of the entered stepper, or 0 if there is none.
+#[inline]
+pub(crate) fn round_ms() -> u32 {
+    CURRENT.with(|current| current.borrow().as_ref().map_or(0, StepHandle::round_ms))
+}
+
 /// Pauses the running task if it has used up its time slice.
 pub async fn pause_if_spent() {
     if work::is_slice_spent() {

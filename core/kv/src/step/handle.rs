@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::admission::{HeldTasks, TaskClass};
 use super::ambient;
+use super::slow_clock::SlowClock;
 use super::task::{JoinState, ReadyQueue, TaskHandle, TaskId, TaskTable, supervised};
 use super::timer::{Pause, Sleep, Timeout, TimerQueue, Yield};
 use shardforge_base::rng::Rng;
@@ -21,6 +22,8 @@ pub struct StepHandle(Rc<StepperState>);
 
 pub(super) struct StepperState {
     pub(super) now: Cell<Now>,
+    pub(super) slow_clock: Cell<SlowClock>,
+    round_ms: Cell<u32>,
     pub(super) tasks: RefCell<TaskTable>,
     pub(super) timers: RefCell<TimerQueue>,
     pub(super) ready: Arc<ReadyQueue>,
@@ -46,6 +49,8 @@ impl StepHandle {
         let ready = Arc::new(ReadyQueue::default());
         Self(Rc::new(StepperState {
             now: Cell::default(),
+            slow_clock: Cell::default(),
+            round_ms: Cell::new(0),
             tasks: RefCell::new(TaskTable::new(ready.clone())),
             timers: RefCell::new(TimerQueue::default()),
             ready,
@@ -65,6 +70,17 @@ impl StepHandle {
     #[inline]
     pub fn now(&self) -> Now {
         self.0.now.get()
+    }
+
+    /// The measured time of a request, in milliseconds. The timeouts among the knobs grow with it.
+    #[inline]
+    pub fn round_ms(&self) -> u32 {
+        self.0.round_ms.get()
+    }
+
+    /// Sets [`Self::round_ms`].
+    pub fn set_round_ms(&self, round_ms: u32) {
+        self.0.round_ms.set(round_ms);
     }
 
     /// Starts a task. It continues if the returned handle is dropped. [`TaskHandle::abort`] ends it.

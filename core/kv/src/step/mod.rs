@@ -27,6 +27,7 @@ pub mod event;
 mod handle;
 mod mutex;
 pub mod node_mutex;
+mod slow_clock;
 mod stepper;
 mod task;
 #[cfg(test)]
@@ -36,6 +37,7 @@ mod timer;
 pub use admission::TaskClass;
 pub use handle::StepHandle;
 pub use mutex::{Mutex, MutexGuard};
+pub use slow_clock::SlowSleep;
 pub use stepper::{StepOutcome, Stepper};
 pub use task::{JoinError, TaskHandle};
 pub use timer::{Elapsed, Pause, Sleep, Timeout, Yield};

@@ -59,6 +59,10 @@ impl Sleep {
         Self { stepper, deadline, key: None }
     }
 
+    pub(super) fn stepper(&self) -> &StepHandle {
+        &self.stepper
+    }
+
     /// The time at which it ends.
     pub fn deadline(&self) -> Mono {
         self.deadline
@@ -103,20 +107,20 @@ pub struct Elapsed;
 pin_project! {
     /// A future with a deadline. The future is polled before the deadline is checked, so its output is returned
     /// if both are ready.
-    pub struct Timeout<F> {
-        sleep: Sleep,
+    pub struct Timeout<F, S = Sleep> {
+        sleep: S,
         #[pin]
         future: F,
     }
 }
 
-impl<F> Timeout<F> {
-    pub(super) fn new(sleep: Sleep, future: F) -> Self {
+impl<F, S> Timeout<F, S> {
+    pub(super) fn new(sleep: S, future: F) -> Self {
         Self { sleep, future }
     }
 }
 
-impl<F: Future> Future for Timeout<F> {
+impl<F: Future, S: Future<Output = ()> + Unpin> Future for Timeout<F, S> {
     type Output = Result<F::Output, Elapsed>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {

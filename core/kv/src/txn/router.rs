@@ -26,8 +26,7 @@ use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::trace::{StepLog, TracedStep};
 
-/// Throughput of the slowest supported connection, in bytes per millisecond. Attempts with large requests get more
-/// time accordingly.
+/// The throughput that the first attempt of a large request expects, in bytes per millisecond. Each loss halves it.
 pub(super) const BYTES_PER_MS: usize = 4 << 10;
 
 /// Why a request was not executed.
@@ -124,6 +123,7 @@ impl Router {
         let travel = Duration::from_millis((request.body.bytes() / BYTES_PER_MS) as u64);
         let request = Rc::new(request);
         let mut failures = 0;
+        let mut losses = 0;
         loop {
             // Choose the target. After a split or a merge, the request goes to the successors of the shard.
             if self.cache.map().is_retired(shard) {
@@ -142,7 +142,7 @@ impl Router {
                 let guessed = repeat == Repeat::Freely && self.must_guess(shard);
                 let until = now
                     + if guessed { knob::attempt_guess_timeout() } else { knob::attempt_timeout() }
-                    + travel;
+                    + travel * (1 << losses.min(knob::travel_doublings_max()));
                 self.clock
                     .timeout_at(until.min(deadline), call)
                     .await
@@ -155,6 +155,7 @@ impl Router {
                     return Ok(response);
                 }
                 Err(CallError::Lost) => {
+                    losses += 1;
                     self.cache.forget_leader(shard, to);
                     if repeat == Repeat::AfterRefusal {
                         return Err(SendError::Lost);

@@ -40,6 +40,7 @@ use shardforge_sql::context::services::InstanceConfig;
 pub(super) struct NodeCondition {
     incarnation: Incarnation,
     lacks_majority: bool,
+    round_ms: u32,
     lack_of_space: Option<String>,
     pub(super) has_audit_backlog: bool,
     pub(super) is_single_node: bool,
@@ -203,6 +204,7 @@ fn changes(shared: &Shared) {
     let condition = NodeCondition {
         incarnation: shared.incarnation.get(),
         lacks_majority: source.lacks_majority(),
+        round_ms: shared.step.round_ms(),
         lack_of_space: source.lack_of_space.borrow().clone(),
         has_audit_backlog: shared.audit_backlog.get(),
         is_single_node: shared.membership.borrow().peers.is_empty(),
@@ -216,6 +218,7 @@ fn changes(shared: &Shared) {
                 source.set_lacks_majority(condition.lacks_majority);
                 source.lack_of_space.replace(condition.lack_of_space.clone());
             }
+            proxy.step.set_round_ms(condition.round_ms);
             proxy.calls.condition.replace(condition);
         });
     }

@@ -165,7 +165,10 @@ impl PendingCalls {
             // The next heartbeat replaces a lost one.
             let sent = source.router().send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await;
             match sent {
-                Ok(ShardResponse::Led(term)) => source.report_advisory_locks(term, now),
+                Ok(ShardResponse::Led(term)) => {
+                    sender.recovery.leader_answered_at.set(Some(sender.step.now().mono));
+                    source.report_advisory_locks(term, now);
+                }
                 Ok(ShardResponse::DeclaredDead) if incarnation == sender.incarnation.get() => {
                     boot::begin_incarnation(&sender);
                 }

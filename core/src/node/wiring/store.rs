@@ -123,7 +123,12 @@ impl OutboxStore {
         &self,
         request: ReadRequest,
     ) -> impl Future<Output = Result<ReadReply, StorageError>> + use<> {
+        // A block of columns waits for a worker, and not only for the disk.
+        let is_timed = !matches!(request, ReadRequest::Block { .. });
         let answer = self.outbox.ask(|token| StorageEffect::Read(token, self.shard, request));
+        if is_timed {
+            self.outbox.time_read();
+        }
         async move {
             match answer.await {
                 Ok(StorageEvent::Read(_, reply)) => reply,

@@ -77,10 +77,14 @@ impl Probe {
         let turn = self.count / places + 1;
         let template = match STATEMENTS.get(self.count % places) {
             Some(template) => template,
-            None if self.changes_schema && turn.is_multiple_of(SCHEMA_CHANGE_EVERY) => SCHEMA_CHANGE,
+            None if self.changes_schema && turn.is_multiple_of(SCHEMA_CHANGE_EVERY) => {
+                SCHEMA_CHANGE
+            }
             None => "SELECT 1",
         };
-        template.replace('@', &self.node.machine_number().to_string()).replace('#', &turn.to_string())
+        template
+            .replace('@', &self.node.machine_number().to_string())
+            .replace('#', &turn.to_string())
     }
 }
 
@@ -97,7 +101,9 @@ impl ClientScript for Probe {
                 // This ends an open transaction.
                 return Next::Reconnect;
             }
-            Outcome::Lost => self.observed.borrow_mut().failure = failed("gets no answer".to_owned()),
+            Outcome::Lost => {
+                self.observed.borrow_mut().failure = failed("gets no answer".to_owned())
+            }
             Outcome::Connected => {}
             Outcome::Awake => {
                 self.sent = (now, self.next_statement());
@@ -133,7 +139,8 @@ pub fn check(world: &mut World) -> Result<(), Violation> {
     world.run_for(SETTLING.under(&conditions));
     let verdict = watch(world, &probes);
     is_stopped.set(true);
-    verdict.map_err(|what| Violation::new(Checker::Liveness, format!("{what}, under: {conditions}")))
+    verdict
+        .map_err(|what| Violation::new(Checker::Liveness, format!("{what}, under: {conditions}")))
 }
 
 /// Runs the world for [`WINDOW`]. The error is a sentence.

@@ -38,6 +38,8 @@ pub struct Metrics {
     pub statements: Durations,
     /// Of commits with writes.
     pub commits: Durations,
+    /// Of the reads of stores that have needed the disk.
+    pub disk_reads: Durations,
     /// Lines that were not written to the log files.
     pub log_lines_lost: Counter,
     /// Traced statements that have not reached the collector.
@@ -131,6 +133,11 @@ impl Metrics {
         r.register("cells_busy_seconds", "Time of all session cells", self.sessions_busy.clone());
         r.register("statement_seconds", "Time of successful statements", self.statements.0.clone());
         r.register("commit_seconds", "Time of commits with writes", self.commits.0.clone());
+        r.register(
+            "disk_read_seconds",
+            "Time of reads that need the disk",
+            self.disk_reads.0.clone(),
+        );
         counter(
             r,
             "log_lines_lost",

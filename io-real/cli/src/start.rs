@@ -269,7 +269,8 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         .map_err(|error| Failure(Exit::Error, format!("cannot start the log thread: {error}")))?;
     let mirrors =
         Mirrors { data: settings.data.clone(), is_encrypted: keys.is_some(), keys: configured };
-    let stores = open_stores(&directory, settings, keys, &completions)?;
+    let stores =
+        open_stores(&directory, settings, keys, &completions)?.timed(metrics.disk_reads.clone());
 
     // Start the session cells and assemble the node.
     let clock = BootClock::default();

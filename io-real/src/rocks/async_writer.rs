@@ -1,4 +1,4 @@
-//! Asynchronous writes: a thread applies batches in order. A read whose result a waiting batch may change runs on
+//! Asynchronous writes: a thread applies batches in order. A read whose result a waiting batch may change begins on
 //! that thread too, in its turn.
 //!
 //! This is safe because a committed write is already durable in the log and visible in the core's caches. Writing it

@@ -28,6 +28,9 @@ use shardforge_core::storage::provisional::{BatchReader, BatchState, FilteredRea
 use shardforge_core::storage::versioned::{answer, physical_key};
 
 use super::async_writer::touches;
+use super::options::Shared;
+use super::readers::ReaderPool;
+use super::store::RocksStore;
 use super::{RocksConfig, RocksStores};
 use crate::disk::tests::TempDir;
 
@@ -295,6 +298,57 @@ fn a_read_waits_for_each_batch_that_changes_its_result() {
         }
     }
     assert!(500 < changed && 1_000 < passed, "{changed} {passed}");
+}
+
+/// Removes the table files of a store from the page cache, if the file system can do that.
+fn evict(store: &RocksStore) {
+    for name in files(store.path()) {
+        if let Ok(file) = fs::File::open(store.path().join(name)) {
+            rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_late_read_finds_the_state_at_its_request() {
+    let dir = TempDir::new("late");
+    let shared = Shared::new(RocksConfig { block_cache_bytes: 0, ..RocksConfig::default() });
+    let store = RocksStore::open(&shared, dir.path(), SHARD).unwrap();
+    let (sender, late) = mpsc::channel();
+    let pool =
+        ReaderPool::start(std::sync::Arc::new(move |event| drop(sender.send(event)))).unwrap();
+    let mut model = MemoryStore::default();
+    let mut rng = Rng::new(1);
+    for round in 0..10 {
+        let questions = Vec::from_iter((0..50).map(|_| any_question(&mut rng)));
+        let expected = Vec::from_iter(questions.iter().map(|question| answer(&model, question)));
+
+        // The reads wait while later batches are written and compacted.
+        let gate = pool.occupy();
+        for (number, question) in (0..).zip(&questions) {
+            pool.handle.read_later(Token(number), &store, question.clone());
+        }
+        for number in 0..30 {
+            let batch = any_batch(&mut rng, 30 * round + number);
+            store.write(&batch).unwrap();
+            model.write(&batch);
+        }
+        super::upkeep::compact(store.clone()).unwrap();
+        evict(&store);
+        gate.wait();
+        for event in late.iter().take(questions.len()) {
+            let StorageEvent::Read(Token(number), reply) = event else { panic!("{event:?}") };
+            assert_eq!(reply, expected[number as usize], "{:?}", questions[number as usize]);
+        }
+
+        // A miss is never mistaken for an answer.
+        for question in questions {
+            evict(&store);
+            let expected = StorageEvent::Read(Token(0), answer(&model, &question));
+            let ready = pool.handle.read(Token(0), &store, question);
+            assert_eq!(ready.or_else(|| late.recv().ok()), Some(expected));
+        }
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-// Connects RocksDB's encrypted file system to the cipher in encrypted.rs. RocksDB's C interface has no such function.
+// Connects RocksDB's encrypted file system to the cipher in environment.rs. RocksDB's C interface has no such function.
 
 #include <array>
 #include <cstring>
@@ -12,7 +12,7 @@ namespace {
 // Each file begins with a random nonce.
 using Nonce = std::array<char, 16>;
 
-// The same layout as in encrypted.rs.
+// The same layout as in environment.rs.
 struct Cipher {
   const void* keys;
   void (*apply)(const void* keys, const char* nonce, uint64_t offset, char* data, size_t size);
@@ -58,15 +58,8 @@ struct Provider : EncryptionProvider {
 
 }  // namespace
 
-// The handle of the C interface. RocksDB defines it in db/c.cc: compare the two after an upgrade.
-struct rocksdb_env_t {
-  Env* rep;
-  bool is_default;
-};
-
-extern "C" rocksdb_env_t* shardforge_encrypted_env(Cipher cipher) {
+extern "C" Env* shardforge_encrypted_env(Env* plain, Cipher cipher) {
   auto provider = std::make_shared<Provider>();
   provider->cipher = cipher;
-  // With `is_default` the environment is never deleted, so background threads can use it until the process ends.
-  return new rocksdb_env_t{NewEncryptedEnv(Env::Default(), provider), true};
+  return NewEncryptedEnv(plain, provider);
 }

@@ -76,7 +76,7 @@ fn add_file(store: &RocksStore, family: Family, rows: &[PackedPairs]) -> Result<
         file.finish()?;
         let mut options = IngestExternalFileOptions::default();
         // RocksDB opens a linked file for writing to sync it. An encrypted file must be written only once.
-        options.set_move_files(store.environment.is_none());
+        options.set_move_files(!store.is_encrypted);
         store.db().ingest_external_file_cf_opts(handle, &options, vec![&path])
     };
     write().map_err(|error| explain(store.id(), &error))

@@ -4,25 +4,27 @@
 //! log only after a flush.
 //!
 //! Threads: writes run on one thread, in order. Reads run on the caller's thread, or behind the writes that they depend
-//! on. A worker opens, flushes and removes stores, and installs snapshots. Each outgoing snapshot has its own thread.
+//! on. If they need the disk, they continue on the readers. A worker opens, flushes and removes stores, and
+//! installs snapshots. Each outgoing snapshot has its own thread.
 //!
 //! # Invariants
 //!
 //! * A flush covers all column families (`atomic_flush`), so after a crash they contain the same moment. Only the rows
 //!   of a load can be ahead of it.
 //! * All stores share one block cache and one limit for memtables.
-//! * The caller never waits for a write, a flush or a compaction.
+//! * The caller never waits for the disk, a write, a flush or a compaction.
 //! * No write goes to RocksDB's own log.
 
 mod arrival;
 mod async_writer;
 #[cfg(test)]
 mod conformance;
-mod encrypted;
+mod cursor;
+mod environment;
 mod ingest;
 mod memtables;
 mod options;
-mod recent;
+mod readers;
 mod snapshot;
 mod store;
 mod stores;

@@ -66,7 +66,7 @@ pub(super) struct Shared {
     /// The options of a database. All databases that are opened with them share one limit for the rate of writes.
     database: Options,
     pub(super) memtables: Arc<Memtables>,
-    pub(super) environment: Option<Env>,
+    pub(super) environment: Env,
 }
 
 /// The name of the column family. RocksDB requires one with the name `default`.
@@ -92,16 +92,20 @@ fn has_timestamp(key: &[u8]) -> bool {
 
 impl Shared {
     pub(super) fn new(config: RocksConfig) -> Self {
-        // Few cache shards, because only one thread reads. Each shard must hold large blocks: the filter block of a
+        // Few cache shards, because one thread does most reads. Each shard must hold large blocks: the filter block of a
         // table with a million rows takes more than a megabyte.
         let mut lru = LruCacheOptions::default();
         lru.set_capacity(config.block_cache_bytes);
         lru.set_num_shard_bits(CACHE_SHARD_BITS);
         let cache = Cache::new_lru_cache_opts(&lru);
         let memtables = Arc::new(Memtables::new(config.write_buffer_bytes, &cache));
-        let environment = config.keys.clone().map(super::encrypted::environment);
-        let database = Self::database_options(&config, environment.as_ref(), &memtables);
+        let environment = super::environment::environment(config.keys.clone());
+        let database = Self::database_options(&config, &environment, &memtables);
         Self { environment, config, cache, database, memtables }
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.config.keys.is_some()
     }
 
     /// Returns the options of a database.
@@ -109,11 +113,7 @@ impl Shared {
         &self.database
     }
 
-    fn database_options(
-        config: &RocksConfig,
-        environment: Option<&Env>,
-        memtables: &Memtables,
-    ) -> Options {
+    fn database_options(config: &RocksConfig, environment: &Env, memtables: &Memtables) -> Options {
         let mut options = options_in(environment);
         options.create_if_missing(true);
         options.create_missing_column_families(true);
@@ -129,7 +129,8 @@ impl Shared {
         // then lag behind a load, and RocksDB stops the writes.
         options.set_ratelimiter(256 << 20, 100_000, 10);
         options.set_paranoid_checks(true);
-        options.set_max_open_files(512);
+        // All table files stay open. Otherwise a cell would wait for the lock of a thread that opens one.
+        options.set_max_open_files(-1);
         options.set_max_log_file_size(4 << 20);
         options.set_keep_log_file_num(2);
         // With RocksDB's 4 MiB, the manifest would be nearly all of an empty store.
@@ -145,7 +146,7 @@ impl Shared {
     /// Returns the options of a table file with versions that is written outside of its store.
     pub(super) fn table_file(&self) -> Options {
         let mut options = self.family(Family::Data);
-        self.environment.iter().for_each(|environment| options.set_env(environment));
+        options.set_env(&self.environment);
         options
     }
 
@@ -179,7 +180,7 @@ impl Shared {
         options.set_level_zero_slowdown_writes_trigger(40);
         options.set_level_zero_stop_writes_trigger(80);
         if versioned {
-            super::recent::record_newest(&mut options);
+            super::cursor::record_newest(&mut options);
             // Compact files that consist of deletions of old row versions.
             options.add_compact_on_deletion_collector_factory(1_000, 500, 0.3);
             options.set_prefix_extractor(SliceTransform::create(
@@ -195,10 +196,8 @@ impl Shared {
 }
 
 /// The default options of a database.
-pub(super) fn options_in(environment: Option<&Env>) -> Options {
+pub(super) fn options_in(environment: &Env) -> Options {
     let mut options = Options::default();
-    if let Some(environment) = environment {
-        options.set_env(environment);
-    }
+    options.set_env(environment);
     options
 }

@@ -1,4 +1,4 @@
-// Records the newest timestamp of each table file, and skips the files without a recent one. See recent.rs.
+// Records the newest timestamp of each table file, and skips the files without a recent one. See cursor.rs.
 
 #include <algorithm>
 #include <cstdlib>

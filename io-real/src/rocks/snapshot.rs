@@ -5,12 +5,12 @@ use std::thread;
 
 use shardforge_core::base::id::Token;
 use shardforge_core::storage::port::{Family, SnapshotPairs, StorageError, StorageEvent};
-use shardforge_core::storage::versioned::Cursor;
+use shardforge_core::storage::versioned::{Cursor, Readable};
 
 use bytes::Bytes;
 
 use super::async_writer::AsyncWriter;
-use super::store::{RocksCursor, RocksStore, walking};
+use super::store::RocksStore;
 use crate::workers::{Report, explain_io};
 
 /// An open snapshot. Dropping it releases the state.
@@ -27,24 +27,18 @@ impl Pinned {
         report: Report,
     ) -> Result<Self, StorageError> {
         let (requests, inbox) = channel();
-        let (begin, begun) = channel::<(Result<(), StorageError>, Sender<()>)>();
+        let (begin, begun) = channel::<Result<RocksStore, StorageError>>();
         let run = move || {
-            let Ok((written, pause)) = begun.recv() else { return };
-            let snapshot = written.and_then(|()| store.check_whole());
-            let snapshot = snapshot.map(|()| store.db().snapshot());
-            drop(pause);
+            let Ok(snapshot) = begun.recv() else { return };
             report(StorageEvent::SnapshotOpened(
                 token,
                 snapshot.as_ref().map(drop).map_err(Clone::clone),
             ));
-            serve(&store, &snapshot, &inbox, &report);
+            serve(&snapshot, &inbox, &report);
         };
         thread::Builder::new().name("snapshot".into()).spawn(run).map_err(|e| explain_io(&e))?;
         behind.read(move |written| {
-            let (pause, end) = channel();
-            drop(begin.send((written, pause)));
-            // No later batch is applied before `pause` is dropped.
-            let _ = end.recv();
+            drop(begin.send(written.and(store.check_whole()).map(|()| store.pinned())));
         });
         Ok(Self { requests })
     }
@@ -57,23 +51,21 @@ impl Pinned {
 }
 
 fn serve(
-    store: &RocksStore,
-    snapshot: &Result<rocksdb::Snapshot<'_>, StorageError>,
+    snapshot: &Result<RocksStore, StorageError>,
     inbox: &Receiver<(Token, usize)>,
     report: &Report,
 ) {
     let mut at = (Family::Data, Bytes::new());
     while let Ok((token, bytes_max)) = inbox.recv() {
         let snapshot = snapshot.as_ref().map_err(Clone::clone);
-        let chunk = snapshot.and_then(|snapshot| next_chunk(store, snapshot, &mut at, bytes_max));
+        let chunk = snapshot.and_then(|snapshot| next_chunk(snapshot, &mut at, bytes_max));
         report(StorageEvent::SnapshotChunk(token, chunk));
     }
 }
 
 /// Reads pairs from position `at` until they reach `bytes_max`. Returns no pairs at the end.
 fn next_chunk(
-    store: &RocksStore,
-    snapshot: &rocksdb::Snapshot<'_>,
+    snapshot: &RocksStore,
     at: &mut (Family, Bytes),
     bytes_max: usize,
 ) -> Result<SnapshotPairs, StorageError> {
@@ -84,9 +76,8 @@ fn next_chunk(
         if family != at.0 {
             *at = (family, Bytes::new());
         }
-        let handle = store.family(family)?;
-        let inner = snapshot.raw_iterator_cf_opt(handle, walking());
-        let mut cursor = RocksCursor::new(store.id(), Some(inner));
+        snapshot.check_whole()?;
+        let mut cursor = snapshot.cursor(family);
         cursor.seek(&at.1);
         while let Some(key) = cursor.key() {
             let key = Bytes::copy_from_slice(key);

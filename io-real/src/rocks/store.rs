@@ -6,8 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBRawIterator, Error, ErrorKind, FlushOptions,
-    ReadOptions, WriteOptions,
+    ColumnFamily, ColumnFamilyDescriptor, DB, Error, ErrorKind, FlushOptions, WriteOptions,
 };
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::limit;
@@ -15,9 +14,9 @@ use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::storage::port::{Family, StorageError, WriteBatch, WriteOp};
 use shardforge_core::storage::versioned::{Cursor, Readable};
 
+use super::cursor::{CursorScope, RocksCursor, Snapshot};
 use super::memtables::Memtables;
 use super::options::{Shared, family_name};
-use super::recent::RecentCursor;
 
 /// A key greater than all keys of a family.
 pub(super) fn past_all_keys() -> Vec<u8> {
@@ -35,10 +34,13 @@ pub(super) struct RocksStore {
     broken: Arc<OnceLock<StorageError>>,
     /// Counts the verifications. One ends when the next begins.
     pub(super) verifications: Arc<AtomicU64>,
-    pub(super) environment: Option<rocksdb::Env>,
+    pub(super) environment: rocksdb::Env,
+    pub(super) is_encrypted: bool,
     /// The options of a table file with versions.
     pub(super) file_options: Arc<rocksdb::Options>,
     fills_cache: bool,
+    /// The state that reads of this handle find. `None` means the present one.
+    snapshot: Option<Arc<Snapshot>>,
 }
 
 /// Converts an error of RocksDB.
@@ -74,6 +76,8 @@ impl RocksStore {
             db,
             memtables: Arc::clone(&shared.memtables),
             environment: shared.environment.clone(),
+            is_encrypted: shared.is_encrypted(),
+            snapshot: None,
         })
     }
 
@@ -89,7 +93,9 @@ impl RocksStore {
             file_options: Arc::new(shared.table_file()),
             fills_cache: true,
             verifications: Arc::default(),
-            environment: None,
+            environment: shared.environment.clone(),
+            is_encrypted: false,
+            snapshot: None,
             memtables: Arc::clone(&shared.memtables),
             db: Arc::new(DB::open(&options, path).unwrap()),
         }
@@ -230,101 +236,41 @@ impl RocksStore {
     pub(super) fn uncached(self) -> Self {
         Self { fills_cache: false, ..self }
     }
-}
 
-/// A cursor over one column family. `inner` is `None` if the family does not exist.
-pub(super) struct RocksCursor<'a> {
-    id: ShardId,
-    inner: Option<DBRawIterator<'a>>,
-}
-
-impl<'a> RocksCursor<'a> {
-    pub(super) fn new(id: ShardId, inner: Option<DBRawIterator<'a>>) -> Self {
-        Self { id, inner }
+    /// Returns a handle whose reads find the present state, whatever is written later.
+    pub(super) fn pinned(&self) -> Self {
+        Self { snapshot: Some(Arc::new(Snapshot::new(Arc::clone(&self.db)))), ..self.clone() }
     }
-}
 
-/// Options for iterating over many keys, without the prefix bloom filters.
-pub(super) fn walking() -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.set_total_order_seek(true);
-    options
+    fn cursor_in(&self, family: Family, scope: CursorScope) -> RocksCursor<'_> {
+        let handle = self.family(family).ok();
+        RocksCursor::new(self.id, &self.db, self.snapshot.as_deref(), handle, scope)
+    }
 }
 
 impl Readable for RocksStore {
     type Cursor<'a> = RocksCursor<'a>;
 
     fn cursor(&self, family: Family) -> RocksCursor<'_> {
-        let handle = self.family(family).ok();
-        let mut options = walking();
-        options.fill_cache(self.fills_cache);
-        let inner = handle.map(|handle| self.db.raw_iterator_cf_opt(handle, options));
-        RocksCursor { id: self.id, inner }
+        self.cursor_in(family, CursorScope::All { fills_cache: self.fills_cache })
     }
 
     fn recent_cursor(&self, family: Family, after: Timestamp) -> impl Cursor {
-        RecentCursor::new(self.id, &self.db, self.family(family).ok(), after)
+        self.cursor_in(family, CursorScope::After(after))
     }
 
     fn point_cursor(&self, family: Family) -> RocksCursor<'_> {
-        let mut options = ReadOptions::default();
-        options.set_prefix_same_as_start(matches!(family, Family::Data | Family::Index));
-        let handle = self.family(family).ok();
-        let inner = handle.map(|handle| self.db.raw_iterator_cf_opt(handle, options));
-        RocksCursor { id: self.id, inner }
+        match family {
+            Family::Data | Family::Index => self.cursor_in(family, CursorScope::OneKey),
+            Family::Lock | Family::Meta => self.cursor(family),
+        }
     }
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let found = self.db.get_pinned_cf(self.family(family)?, key);
-        let found = found.map_err(|e| explain(self.id, &e))?;
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
-    }
-}
-
-impl Cursor for RocksCursor<'_> {
-    fn seek(&mut self, key: &[u8]) {
-        if let Some(inner) = &mut self.inner {
-            inner.seek(key);
-        }
-    }
-    fn seek_for_prev(&mut self, key: &[u8]) {
-        if let Some(inner) = &mut self.inner {
-            inner.seek_for_prev(key);
-        }
-    }
-    fn seek_to_last(&mut self) {
-        if let Some(inner) = &mut self.inner {
-            inner.seek_to_last();
-        }
-    }
-    fn next(&mut self) {
-        // RocksDB aborts the process if an invalid iterator is moved.
-        if let Some(inner) = self.inner.as_mut().filter(|i| i.valid()) {
-            inner.next();
-        }
-    }
-    fn prev(&mut self) {
-        if let Some(inner) = self.inner.as_mut().filter(|i| i.valid()) {
-            inner.prev();
-        }
-    }
-    fn key(&self) -> Option<&[u8]> {
-        self.inner.as_ref().and_then(DBRawIterator::key)
-    }
-    fn value(&self) -> Bytes {
-        let value = self.inner.as_ref().and_then(DBRawIterator::value);
-        value.map(Bytes::copy_from_slice).unwrap_or_default()
-    }
-    fn copy_value(&self, out: &mut Vec<u8>) {
-        if let Some(value) = self.inner.as_ref().and_then(DBRawIterator::value) {
-            out.extend_from_slice(value);
-        }
-    }
-    fn status(&self) -> Result<(), StorageError> {
-        match &self.inner {
-            Some(inner) => inner.status().map_err(|e| explain(self.id, &e)),
-            None => Err(StorageError::Missing),
-        }
+        let mut cursor = self.cursor(family);
+        cursor.seek(key);
+        cursor.status()?;
+        Ok((cursor.key() == Some(key)).then(|| cursor.value()))
     }
 }
 

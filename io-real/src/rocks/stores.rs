@@ -15,11 +15,13 @@ use shardforge_core::storage::versioned::answer;
 
 use super::async_writer::AsyncWriter;
 use super::options::{RocksConfig, Shared};
+use super::readers::ReaderPool;
 use super::snapshot::Pinned;
 use super::store::RocksStore;
 use super::worker::{DROPPED, Job, work};
 use super::{arrival, upkeep};
 use crate::disk::{make_directory, sync_directory, write_durably};
+use crate::metrics::Durations;
 use crate::workers::WorkerPool;
 use crate::workers::{Report, explain_io};
 
@@ -35,6 +37,7 @@ pub struct RocksStores {
     behind: AsyncWriter,
     worker: Option<JoinHandle<()>>,
     pool: WorkerPool,
+    readers: ReaderPool,
 }
 
 impl RocksStores {
@@ -63,6 +66,7 @@ impl RocksStores {
                 config.temporary.clone().unwrap_or_else(|| directory.to_owned()),
                 Arc::clone(&report),
             )?,
+            readers: ReaderPool::start(Arc::clone(&report))?,
             shared: Arc::new(Shared::new(config)),
             opening: Vec::new(),
             stores: BTreeMap::new(),
@@ -71,6 +75,12 @@ impl RocksStores {
             behind,
             worker: Some(worker),
         })
+    }
+
+    /// Sets the histogram for the reads that need the disk.
+    pub fn timed(mut self, times: Durations) -> Self {
+        self.readers.handle.times = times;
+        self
     }
 
     /// Performs an effect. Appends answers that are ready at once to `ready`, in order.
@@ -84,12 +94,10 @@ impl RocksStores {
                 self.in_thread(token, store, move |store| upkeep::verify(store, is_urgent))
             }
             StorageEffect::Compact(token, store) => self.in_thread(token, store, upkeep::compact),
-            StorageEffect::Measure(token, id) => {
-                ready.push_back(StorageEvent::Measured(
-                    token,
-                    self.store(id).and_then(RocksStore::bytes),
-                ));
-            }
+            StorageEffect::Measure(token, id) => match self.store(id).cloned() {
+                Ok(store) => self.readers.handle.measure(token, store),
+                Err(error) => ready.push_back(StorageEvent::Measured(token, Err(error))),
+            },
             StorageEffect::Write(id, batch) => match self.stores.get(&id) {
                 Some(store) => self.behind.write(store, batch),
                 None => ready.push_back(StorageEvent::WriteFailed(id, StorageError::Missing)),
@@ -203,6 +211,7 @@ impl RocksStores {
         // This thread sends the worker its jobs, so the worker ends after it.
         self.pool.close();
         self.behind.close();
+        self.readers.close();
         if let Some(worker) = self.worker.take() {
             let _ = worker.join();
         }
@@ -214,7 +223,9 @@ impl RocksStores {
 
     fn drop_store(&mut self, token: Token, id: ShardId) {
         self.snapshots.retain(|_, (of, _)| *of != id);
-        self.opening.retain(|(of, _)| *of != id);
+        // A store may have been opened a moment ago. The worker closes it.
+        let opening = Vec::from_iter(self.opening.extract_if(.., |(of, _)| *of == id));
+        self.behind.then(Job::Open(Box::new(move || drop(opening))));
         let store = self.stores.remove(&id).inspect(|store| {
             store.verifications.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         });
@@ -236,7 +247,7 @@ impl RocksStores {
         }
     }
 
-    /// Returns the answer if no waiting batch can change it. Otherwise it is reported later.
+    /// Returns the answer if it is in memory and no waiting batch can change it. Otherwise it is reported later.
     fn read(&mut self, token: Token, id: ShardId, request: ReadRequest) -> Option<StorageEvent> {
         let event = move |reply| StorageEvent::Read(token, reply);
         let (must_wait, store) = match (self.behind.changes(id, &request), self.store(id)) {
@@ -251,10 +262,14 @@ impl RocksStores {
             if must_wait { self.behind.read(start) } else { start(Ok(())) }
         } else if must_wait {
             let store = store.clone();
+            let readers = self.readers.handle.clone();
             let report = Arc::clone(&self.report);
-            self.behind.read(move |written| report(event(answer_after(written, &store, &request))));
+            self.behind.read(move |written| match written.and(store.check_whole()) {
+                Ok(()) => readers.read(token, &store, request).into_iter().for_each(&*report),
+                Err(error) => report(event(Err(error))),
+            });
         } else {
-            return Some(event(answer(store, &request)));
+            return self.readers.handle.read(token, store, request);
         }
         None
     }

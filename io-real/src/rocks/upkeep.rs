@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use rocksdb::{ColumnFamilyDescriptor, DB};
+use rocksdb::{ColumnFamilyDescriptor, DB, ReadOptions};
 use shardforge_core::storage::port::{Family, StorageError};
 
 use super::RocksConfig;
 use super::options::{Shared, family_name, options_in};
-use super::store::{RocksStore, explain, explain_open, walking};
+use super::store::{RocksStore, explain, explain_open};
 
 /// All verifications together read this much in each pause: 5 MB/s.
 const STEP_BYTES: usize = 128 << 10;
@@ -31,7 +31,7 @@ pub(super) fn verify(store: RocksStore, is_urgent: bool) -> Result<(), StorageEr
     // With the default options all files stay open, so compactions may remove them afterwards.
     store.db().disable_file_deletions().map_err(|error| explain(id, &error))?;
     let opened = DB::open_cf_descriptors_read_only(
-        &options_in(store.environment.as_ref()),
+        &options_in(&store.environment),
         store.path(),
         families,
         false,
@@ -43,9 +43,11 @@ pub(super) fn verify(store: RocksStore, is_urgent: bool) -> Result<(), StorageEr
 
     // Read every pair of each family. Pause between steps unless the verification is urgent.
     for family in Family::ALL {
+        let mut options = ReadOptions::default();
+        options.set_total_order_seek(true);
         let mut cursor = copy.raw_iterator_cf_opt(
             copy.cf_handle(family_name(family)).ok_or(StorageError::Missing)?,
-            walking(),
+            options,
         );
         cursor.seek_to_first();
         while let Some((key, value)) = cursor.item() {

@@ -1,10 +1,14 @@
-//! A cursor that skips the table files without recent versions. The crate `rocksdb` has no such option. The other half is `recent.cc`.
+//! Cursors and snapshots over the C interface of RocksDB.
+//!
+//! The crate `rocksdb` has no snapshot that owns its database, and no cursor that skips the table files without recent
+//! versions. The other half of that cursor is `recent.cc`.
 
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, c_char};
 use std::marker::PhantomData;
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rocksdb::{AsColumnFamilyRef, AsRawPtr, ColumnFamily, DB, Options};
@@ -26,24 +30,74 @@ pub(super) fn record_newest(options: &mut Options) {
     unsafe { shardforge_record_newest(options.as_raw_ptr()) }
 }
 
-/// Owns an iterator of a database that it borrows.
-pub(super) struct RecentCursor<'a> {
+/// The state of a database at one moment. Compactions keep it until this value is dropped.
+pub(super) struct Snapshot {
+    database: Arc<DB>,
+    inner: *const ffi::rocksdb_snapshot_t,
+}
+
+// SAFETY: a snapshot never changes, and any thread may use or release it.
+unsafe impl Send for Snapshot {}
+unsafe impl Sync for Snapshot {}
+
+impl Snapshot {
+    pub(super) fn new(database: Arc<DB>) -> Self {
+        // SAFETY: the database is open.
+        let inner = unsafe { ffi::rocksdb_create_snapshot(database.as_raw_ptr()) };
+        Self { database, inner }
+    }
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        // SAFETY: the database is still open, and no cursor borrows the snapshot.
+        unsafe { ffi::rocksdb_release_snapshot(self.database.as_raw_ptr(), self.inner) }
+    }
+}
+
+/// The pairs that a cursor must find.
+#[derive(Clone, Copy)]
+pub(super) enum CursorScope {
+    /// All pairs.
+    All { fills_cache: bool },
+    /// The versions of the key of the last seek. Bloom filters exclude most files.
+    OneKey,
+    /// The versions that are stored above a timestamp.
+    After(Timestamp),
+}
+
+/// Owns an iterator over one column family. `inner` is `None` if the family does not exist.
+pub(super) struct RocksCursor<'a> {
     id: ShardId,
     inner: Option<NonNull<ffi::rocksdb_iterator_t>>,
     database: PhantomData<&'a DB>,
 }
 
-impl<'a> RecentCursor<'a> {
+impl<'a> RocksCursor<'a> {
+    /// Returns a cursor over a snapshot of the database, or else over its present state.
     pub(super) fn new(
         id: ShardId,
         database: &'a DB,
+        snapshot: Option<&'a Snapshot>,
         family: Option<&'a ColumnFamily>,
-        after: Timestamp,
+        scope: CursorScope,
     ) -> Self {
         // SAFETY: the handles outlive the cursor. The iterator copies the options, which have no pointers to bounds.
         let inner = family.and_then(|family| unsafe {
             let options = ffi::rocksdb_readoptions_create();
-            shardforge_skip_older(options, after.0);
+            match scope {
+                CursorScope::All { fills_cache } => {
+                    ffi::rocksdb_readoptions_set_total_order_seek(options, 1);
+                    ffi::rocksdb_readoptions_set_fill_cache(options, fills_cache.into());
+                }
+                CursorScope::OneKey => {
+                    ffi::rocksdb_readoptions_set_prefix_same_as_start(options, 1)
+                }
+                CursorScope::After(after) => shardforge_skip_older(options, after.0),
+            }
+            if let Some(snapshot) = snapshot {
+                ffi::rocksdb_readoptions_set_snapshot(options, snapshot.inner);
+            }
             let inner =
                 ffi::rocksdb_create_iterator_cf(database.as_raw_ptr(), options, family.inner());
             ffi::rocksdb_readoptions_destroy(options);
@@ -74,7 +128,7 @@ impl<'a> RecentCursor<'a> {
 }
 
 // SAFETY: each call gets an existing iterator, and the steps get one that is at a pair. RocksDB keeps no pointer to a key.
-impl Cursor for RecentCursor<'_> {
+impl Cursor for RocksCursor<'_> {
     fn seek(&mut self, key: &[u8]) {
         self.inner.inspect(|iterator| unsafe {
             ffi::rocksdb_iter_seek(iterator.as_ptr(), key.as_ptr().cast(), key.len())
@@ -100,6 +154,9 @@ impl Cursor for RecentCursor<'_> {
     fn value(&self) -> Bytes {
         Bytes::copy_from_slice(self.part(ffi::rocksdb_iter_value).unwrap_or_default())
     }
+    fn copy_value(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.part(ffi::rocksdb_iter_value).unwrap_or_default());
+    }
     fn status(&self) -> Result<(), StorageError> {
         let mut error = std::ptr::null_mut();
         // SAFETY: an error is a string that the caller must free.
@@ -123,7 +180,7 @@ impl Cursor for RecentCursor<'_> {
     }
 }
 
-impl Drop for RecentCursor<'_> {
+impl Drop for RocksCursor<'_> {
     fn drop(&mut self) {
         // SAFETY: no other handle of the iterator exists.
         self.inner.inspect(|iterator| unsafe { ffi::rocksdb_iter_destroy(iterator.as_ptr()) });

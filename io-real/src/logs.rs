@@ -1,14 +1,19 @@
 //! Writes log lines to stderr, as JSON or as text, and to the files of the node.
 //!
+//! Other threads write the lines, so a slow file or a full pipe delays no caller. Lines beyond their queues are dropped.
+//!
 //! A release build omits the calls of `tracing` below the level info. So the server writes its debug lines with `log`.
 
+use std::io::{self, Write};
 use std::sync::OnceLock;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
-use crate::telemetry::files::EventWriter;
+use crate::telemetry::files::{EventWriter, FLUSH_TIMEOUT, QUEUED_MAX, count_lost};
 
 /// Log levels of libraries. openraft warns about each message that an unreachable node does not answer: forty lines a
 /// second. It logs an error for a call to a replica that was just removed. sqlparser logs literals. rustls and quinn warn about
@@ -22,6 +27,7 @@ pub fn start(level: &str, structured: bool) {
     let targets = filter(level).or_else(|_| filter("info")).unwrap_or_default();
     let (filter, handle) = reload::Layer::new(targets);
     let _ = FILTER.set(handle);
+    STDERR.get_or_init(start_stderr);
     let registry = Registry::default().with(filter).with(
         tracing_subscriber::fmt::layer()
             .json()
@@ -29,12 +35,60 @@ pub fn start(level: &str, structured: bool) {
             .with_writer(EventWriter::default()),
     );
     let lines =
-        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
+        tracing_subscriber::fmt::layer().with_writer(|| StderrWriter).log_internal_errors(false);
     let _ = if structured {
         registry.with(lines.json().flatten_event(true)).try_init()
     } else {
         registry.with(lines.with_ansi(false)).try_init()
     };
+}
+
+/// Waits a moment until the queued lines are on stderr.
+pub fn flush() {
+    let Some(Some(queue)) = STDERR.get() else { return };
+    let (done, written) = sync_channel(0);
+    drop(queue.try_send(Queued::Flush(done)));
+    let _ = written.recv_timeout(FLUSH_TIMEOUT);
+}
+
+enum Queued {
+    Line(Vec<u8>),
+    /// Is dropped when the earlier lines are written.
+    Flush(SyncSender<()>),
+}
+
+/// The queue of the thread that writes to stderr. `None` if the system has refused the thread.
+static STDERR: OnceLock<Option<SyncSender<Queued>>> = OnceLock::new();
+
+fn start_stderr() -> Option<SyncSender<Queued>> {
+    let (queue, inbox) = sync_channel(QUEUED_MAX);
+    let run = move || {
+        for queued in inbox {
+            match queued {
+                // Ignore errors: stderr may be closed, and the node serves anyway.
+                Queued::Line(line) => drop(io::stderr().write_all(&line)),
+                Queued::Flush(done) => drop(done),
+            }
+        }
+    };
+    thread::Builder::new().name("stderr".into()).spawn(run).ok().map(|_| queue)
+}
+
+/// Takes the events of `tracing`, each with one write.
+struct StderrWriter;
+
+impl Write for StderrWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Some(Some(queue)) = STDERR.get() else { return io::stderr().write(line) };
+        if queue.try_send(Queued::Line(line.to_vec())).is_err() {
+            count_lost();
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();

@@ -33,6 +33,7 @@ impl From<Exit> for ExitCode {
 
 /// Prints an error message to stderr and returns the exit code.
 pub(crate) fn fail(exit: Exit, sentence: impl std::fmt::Display) -> Exit {
+    shardforge_io_real::logs::flush();
     eprintln!("shardforge: {}", without_numbers(&sentence.to_string()));
     exit
 }

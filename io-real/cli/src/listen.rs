@@ -14,6 +14,7 @@ use crate::exit::Exit;
 use crate::local::RunningNode;
 use crate::start::Failure;
 use shardforge_io_real::config::Settings;
+use shardforge_io_real::logs;
 use shardforge_io_real::peer::{Quic, Transport};
 use shardforge_io_real::ports::Listener;
 use shardforge_io_real::security::psql_line;
@@ -80,8 +81,8 @@ impl Addresses {
         )
     }
 
-    /// Prints the line that announces the node on stdout.
-    pub(crate) fn announce(&self, node: NodeId) {
+    /// Lets another thread print the line that announces the node on stdout, and then `welcome` on stderr.
+    pub(crate) fn announce(&self, node: NodeId, welcome: Option<String>) {
         let off = || "off".to_owned();
         let line = format!(
             "shardforge ready sql={} http={} peer={} api={} node={} pid={}\n",
@@ -92,9 +93,13 @@ impl Addresses {
             node.machine_number(),
             std::process::id()
         );
-        let mut stdout = std::io::stdout().lock();
-        // Ignore errors: stdout may be closed, and the node serves anyway.
-        let _ = stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush());
+        tokio::task::spawn_blocking(move || {
+            logs::flush();
+            let mut stdout = std::io::stdout().lock();
+            // Ignore errors: stdout may be closed, and the node serves anyway.
+            let _ = stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush());
+            welcome.iter().for_each(|lines| eprintln!("{lines}"));
+        });
     }
 }
 

@@ -12,5 +12,7 @@ use shardforge_io_real::allocator::CountingAllocator;
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
-    shardforge_cli::run().into()
+    let exit = shardforge_cli::run();
+    shardforge_io_real::logs::flush();
+    exit.into()
 }

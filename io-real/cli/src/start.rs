@@ -317,8 +317,7 @@ fn announcer(addresses: Addresses, node: NodeId, welcome: Option<String>) -> imp
     let serving = Arc::new(Notify::new());
     tokio::task::spawn_local(service::report_start(Arc::clone(&serving)));
     move || {
-        addresses.announce(node);
-        welcome.iter().for_each(|lines| eprintln!("{lines}"));
+        addresses.announce(node, welcome.clone());
         serving.notify_one();
     }
 }

@@ -16,8 +16,8 @@ use tracing_subscriber::fmt::MakeWriter;
 
 /// Each of the five files has one predecessor, so all take at most 250 MiB.
 const FILE_BYTES_MAX: u64 = 25 << 20;
-const QUEUED_MAX: usize = 4_096;
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const QUEUED_MAX: usize = 4_096;
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The subscriber of `tracing` is global too, and exists before the data directory is open.
 static QUEUE: OnceLock<(SyncSender<Entry>, Counter)> = OnceLock::new();
@@ -29,11 +29,14 @@ enum Entry {
 }
 
 fn send(entry: Entry) {
-    if let Some((queue, lost)) = QUEUE.get()
-        && queue.try_send(entry).is_err()
-    {
-        lost.inc();
+    if QUEUE.get().is_some_and(|(queue, _)| queue.try_send(entry).is_err()) {
+        count_lost();
     }
+}
+
+/// Counts a line that was dropped.
+pub(crate) fn count_lost() {
+    QUEUE.get().inspect(|(_, lost)| _ = lost.inc());
 }
 
 struct RotatedFile {

@@ -64,7 +64,7 @@ test|has_postgres|postgresql-15|PostgreSQL, for comparison in the benchmarks
 test|has_pgbench|postgresql-15|pgbench runs against a node in the end-to-end tests
 test|has bzip2|bzip2|unpacks the regression files of PostgreSQL
 test|has sysbench|sysbench|sysbench runs against a node in the end-to-end tests
-test|has strace|strace|counts fdatasync calls of a commit
+test|has strace|strace|records which threads of a node use files
 test|has valgrind|valgrind|counts the instructions of typical operations
 test|has ip|iproute2|network namespaces for partitions of real processes
 test|has unshare|util-linux|private mounts for tests with full and failing disks

@@ -14,5 +14,6 @@ mod quic;
 mod recovery;
 mod secrets;
 mod session;
+mod slow_disk;
 mod support;
 mod tls;

@@ -123,8 +123,11 @@ def cluster(count, settings="", before=lambda node: None):
 
 
 @contextlib.contextmanager
-def postgres_server(options):
-    """Yields the port of a new PostgreSQL server. Its log is printed if the block fails."""
+def postgres_server(options, prepare=None, variables={}):
+    """Yields the port of a new PostgreSQL server. Its log is printed if the block fails.
+
+    `prepare` gets the port first. The server is then restarted with further environment `variables`.
+    """
     programs = os.environ.get("POSTGRES_BIN") or next(iter(glob.glob("/usr/lib/postgresql/15/bin") + glob.glob("/usr/lib/postgresql/*/bin")))
     with tempfile.TemporaryDirectory() as folder:
         owner, port = {"cwd": folder}, free_port()
@@ -135,6 +138,9 @@ def postgres_server(options):
         options += f" -p {port} -k {folder} -c listen_addresses=127.0.0.1"
         command("-D", "data", "-l", "log", "-o", options, "-w", "start", program=f"{programs}/pg_ctl", **owner)
         try:
+            if prepare:
+                prepare(port)
+                command("-D", "data", "-l", "log", "-w", "restart", program=f"{programs}/pg_ctl", env=os.environ | variables, **owner)
             yield port
         except Exception:
             print(pathlib.Path(folder, "log").read_text()[-2000:])

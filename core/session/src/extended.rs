@@ -483,6 +483,9 @@ impl Session {
             }
         };
         self.account_portal(name)?;
+        if matches!(completion, Completion::Empty) {
+            self.check_retirement()?;
+        }
         self.complete(&prepared, completion);
         Ok(())
     }

@@ -9,10 +9,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use shardforge_base::limit;
 use shardforge_base::trace::TraceParent;
+use shardforge_kv::step::StepHandle;
 use shardforge_sql::context::heap::HeapLimit;
 use shardforge_sql::context::services::{Services, SessionSignal};
 use shardforge_sql::protocol::ClientRequest;
@@ -46,6 +48,10 @@ pub(crate) struct Inbox {
     is_cancel_early: Cell<bool>,
     disconnected: Cell<bool>,
     stopped: Cell<bool>,
+    /// The client can go on while the node drains. A call of the API and a stream of changes cannot.
+    pub(crate) outlasts_drain: Cell<bool>,
+    /// The node drains. The session ends when it has been idle between two transactions for this time.
+    idle_max: Cell<Option<Duration>>,
     /// Another session has ended this one. Further messages are dropped.
     terminated: Cell<bool>,
     /// The span of the running call of the API.
@@ -79,6 +85,15 @@ impl SessionHandle {
     /// Reports that the node is shutting down. The session finishes the running statement and ends when it is idle.
     pub fn stop(&self) {
         self.0.stopped.set(true);
+        self.0.wake();
+    }
+
+    /// Reports that the node drains. The session ends when it has been idle between two transactions for `idle_max`.
+    pub(crate) fn retire(&self, idle_max: Duration) {
+        if !self.0.outlasts_drain.get() {
+            return self.stop();
+        }
+        self.0.idle_max.set(Some(idle_max));
         self.0.wake();
     }
 
@@ -165,21 +180,45 @@ impl Inbox {
     /// Waits for the next message. Returns a signal instead if the client has disconnected, or if the node is
     /// shutting down and the queue is empty.
     pub(crate) async fn next(&self) -> Result<ClientRequest, Signal> {
-        poll_fn(|context| {
-            if self.disconnected.get() {
-                return Poll::Ready(Err(Signal::Disconnected));
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    /// As [`Self::next`]. With a clock the session is between two transactions, so [`SessionHandle::retire`] ends the wait too.
+    pub(crate) async fn next_or_retire(
+        &self,
+        clock: Option<&StepHandle>,
+    ) -> Result<ClientRequest, Signal> {
+        let mut timer = None;
+        poll_fn(|context| match (self.poll_next(context), clock.zip(self.idle_max.get())) {
+            (Poll::Pending, Some((_, Duration::ZERO))) => Poll::Ready(Err(Signal::Stopped)),
+            (Poll::Pending, Some((clock, idle_max))) => {
+                let timer = timer.get_or_insert_with(|| Box::pin(clock.sleep(idle_max)));
+                timer.as_mut().poll(context).map(|()| Err(Signal::Stopped))
             }
-            if let Some(request) = self.try_next() {
-                return Poll::Ready(Ok(request));
-            }
-            if self.stopped.get() {
-                return Poll::Ready(Err(Signal::Stopped));
-            }
-            self.is_cancel_early.set(false);
-            self.watch(context.waker());
-            Poll::Pending
+            (polled, _) => polled,
         })
         .await
+    }
+
+    #[inline]
+    fn poll_next(&self, context: &Context<'_>) -> Poll<Result<ClientRequest, Signal>> {
+        if self.disconnected.get() {
+            return Poll::Ready(Err(Signal::Disconnected));
+        }
+        if let Some(request) = self.try_next() {
+            return Poll::Ready(Ok(request));
+        }
+        if self.stopped.get() {
+            return Poll::Ready(Err(Signal::Stopped));
+        }
+        self.is_cancel_early.set(false);
+        self.watch(context.waker());
+        Poll::Pending
+    }
+
+    /// Whether [`SessionHandle::retire`] was called.
+    pub(crate) fn is_retiring(&self) -> bool {
+        self.idle_max.get().is_some()
     }
 
     /// Registers the task to wake when a message or a signal arrives.

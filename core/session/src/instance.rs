@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -111,7 +112,14 @@ impl Instance {
         });
     }
 
-    /// Ends every session of the node as soon as it is idle.
+    /// Ends every session of the node when it has been idle between two transactions for `idle_max`, or gets an empty query there.
+    pub fn retire_sessions(&self, idle_max: Duration) {
+        self.in_all_cells(move |instance| {
+            instance.connected.borrow().values().for_each(|handle| handle.retire(idle_max))
+        });
+    }
+
+    /// Ends every session of the node as soon as it is idle, also within a transaction.
     pub fn stop_sessions(&self) {
         self.in_all_cells(|instance| {
             instance.connected.borrow().values().for_each(SessionHandle::stop)

@@ -182,17 +182,20 @@ impl Session {
         let inbox = Rc::clone(&self.inbox);
         let is_free = self.transactions.block == Block::Idle && self.transactions.open.is_none();
         if in_batch || !is_free || !self.listener.is_listening() {
-            let message = inbox.next().await.map_err(|signal| self.end_of(signal))?;
+            let clock = (is_free && !in_batch).then_some(&self.services.clock);
+            let message =
+                inbox.next_or_retire(clock).await.map_err(|signal| self.end_of(signal))?;
             // The queue may have become full during the wait.
             return if self.listener.is_full() { Err(End::Fatal(too_slow())) } else { Ok(message) };
         }
+        let clock = self.services.clock.clone();
+        let mut next = pin!(inbox.next_or_retire(Some(&clock)));
         loop {
             if self.listener.is_full() {
                 return Err(End::Fatal(too_slow()));
             }
             self.send_notifications();
             self.replies.flush();
-            let mut next = pin!(inbox.next());
             let mut drained = self.replies.drained();
             let listener = Rc::clone(&self.listener);
             let message = poll_fn(|context| {

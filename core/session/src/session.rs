@@ -204,6 +204,7 @@ impl Session {
         if let Err(end) = self.start_up(*entrance).await {
             return end;
         }
+        self.inbox.outlasts_drain.set(!self.is_of_call && self.replication.is_none());
         loop {
             if let Some(done) = self.run_batch_at_once() {
                 if let Err(error) = done

@@ -12,6 +12,7 @@ use shardforge_base::error::{ErrorCause, SqlError, sqlstate};
 use shardforge_parser::Parsed;
 use shardforge_parser::ast::Runner;
 use shardforge_sql::context::activity::describe_deadlock;
+use shardforge_sql::context::services::SessionSignal;
 use shardforge_sql::protocol::{ClientReply, NoticeSeverity};
 
 impl Session {
@@ -124,6 +125,7 @@ impl Session {
         let mut statements =
             self.parsed(sql, shardforge_parser::parse).await?.into_iter().peekable();
         if statements.peek().is_none() {
+            self.check_retirement()?;
             self.replies.push(ClientReply::EmptyQueryResponse);
             return Ok(());
         }
@@ -167,6 +169,18 @@ impl Session {
 
         self.complete(&request.prepared, completion);
         Ok(())
+    }
+
+    /// Ends the session at an empty query between two transactions, if the node drains.
+    ///
+    /// A pool tests a connection with such a query. It then takes another one, and the application gets no error.
+    pub(crate) fn check_retirement(&self) -> Result<(), SqlError> {
+        let is_in_block = matches!(self.transactions.block, Block::Explicit | Block::Failed);
+        if !self.inbox.is_retiring() || is_in_block || self.transactions.open.is_some() {
+            return Ok(());
+        }
+        self.handle.interrupt(true);
+        Err(SqlError::new(sqlstate::QUERY_CANCELED, "the node is shutting down"))
     }
 
     pub(crate) fn complete(&mut self, prepared: &Prepared, completion: Completion) {

@@ -73,6 +73,8 @@ pub struct CoreConfig {
     pub spill_bytes: usize,
     /// `status` shows a node as not live if no message from it has arrived for this long.
     pub liveness_timeout: Duration,
+    /// How long a drain leaves the connections that are in use open, so that their pools can replace them.
+    pub drain_pool_wait: Duration,
     /// Size of a log segment.
     pub segment_bytes: u64,
     /// Whether a panic in a statement ends only its session. The server sets this. Without it the panic leaves
@@ -118,6 +120,7 @@ impl Default for CoreConfig {
             versions_min: DEAD_MIN,
             spill_bytes: limit::SPILL_BYTES,
             liveness_timeout: Duration::from_secs(1),
+            drain_pool_wait: Duration::ZERO,
             segment_bytes: limit::SEGMENT_BYTES,
             contains_panics: false,
             heap: None,

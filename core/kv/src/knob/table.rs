@@ -466,7 +466,7 @@ knobs! {
     split_sample_every: u64 = 8, 1..=4;
     /// Sampled commits that a leader keeps.
     split_samples_max: usize = 512, 4..=64;
-    /// How long to wait for the end of running statements.
+    /// How long a drain waits for the end of open transactions.
     drain_sessions_wait: Duration = 10_000, 10..=3_000;
     /// Time for other nodes to take over the leaderships.
     drain_transfer_wait: Duration = 500, 1..=1_000, rounds 8;

@@ -1,4 +1,6 @@
 //! Stops the node in order: sessions end, stores are flushed, then the node halts.
+//!
+//! A session ends at the moment that disturbs its client least. See `docs/decisions/1182-planned-restarts.md`.
 
 use std::fmt;
 use std::rc::Rc;
@@ -14,9 +16,14 @@ use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::shard::topology::{NodeState, Topology};
 use shardforge_kv::txn::source::TxnSource;
+use shardforge_session::instance::Instance;
 
 /// Interval of the progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// A connection that is idle for this time is probably in a pool. Pools that skip their test after a recent use test it again by then.
+const POOLED_AFTER: Duration = Duration::from_secs(1);
+/// Time in which the sessions with unfinished transactions roll them back, and release their locks.
+const ROLLBACK_WAIT: Duration = Duration::from_millis(500);
 /// Time in which a removed node answers a call for its own removal.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
 
@@ -74,7 +81,7 @@ pub(in super::super) fn stop(shared: &Rc<Shared>, reason: HaltReason) {
     }
 }
 
-/// Refuses new clients and ends idle sessions. Returns `false` if that was done before.
+/// Refuses new clients. Returns `false` if that was done before.
 fn begin(shared: &Shared) -> bool {
     if shared.draining.replace(true) {
         return false;
@@ -82,7 +89,6 @@ fn begin(shared: &Shared) -> bool {
     if let Some(instance) = &*shared.instance.borrow() {
         let message = "the database system is shutting down";
         instance.refuse(SqlError::new(sqlstate::ADMIN_SHUTDOWN, message));
-        instance.stop_sessions();
     }
     publish::service(shared, false);
     // The node may halt before its next heartbeat. With its last report, the others would hand their shards back to it.
@@ -94,8 +100,7 @@ fn begin(shared: &Shared) -> bool {
 
 async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
     shardforge_kv::mark!(DrainBegun);
-    let began = shared.step.now().mono;
-    let mut reported = began;
+    let mut reported = shared.step.now().mono;
     let mut report = |now: Mono, progress| {
         if REPORT_EVERY <= now.since(reported) {
             reported = now;
@@ -103,16 +108,20 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
         }
     };
 
-    // Wait a limited time for the sessions to end.
-    loop {
-        let now = shared.step.now().mono;
-        let sessions =
-            shared.instance.borrow().as_ref().map_or(0, |instance| instance.session_count());
-        if sessions == 0 || began + knob::drain_sessions_wait() <= now {
-            break;
+    // End the sessions that pools hold, then those between two transactions, then all. Each step has a time limit.
+    let steps: [(fn(&Instance), Duration); 3] = [
+        (|instance| instance.retire_sessions(POOLED_AFTER), shared.config.drain_pool_wait),
+        (|instance| instance.retire_sessions(Duration::ZERO), knob::drain_sessions_wait()),
+        (Instance::stop_sessions, ROLLBACK_WAIT),
+    ];
+    for (end_sessions, wait) in steps {
+        let Some(instance) = shared.instance.borrow().clone() else { break };
+        end_sessions(&instance);
+        let until = shared.step.now().mono + wait;
+        while 0 < instance.session_count() && shared.step.now().mono < until {
+            report(shared.step.now().mono, DrainProgress::Sessions(instance.session_count()));
+            shared.step.sleep(Duration::from_millis(10)).await;
         }
-        report(now, DrainProgress::Sessions(sessions));
-        shared.step.sleep(Duration::from_millis(10)).await;
     }
     if shared.txns.borrow().is_some() {
         // The audit records of the last sessions may still be in their cells. A stalled cell loses them.

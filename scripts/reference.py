@@ -49,7 +49,7 @@ def values(kind):
         return ", ".join(f"`{choice}`" for choice in ast.literal_eval(arguments[1:-1]))
     low, high = arguments[:-1].split(", ")
     if name == "Bytes":
-        sizes = {"MIB": "1MB", "16 * MIB": "16MB", "16 << 30": "16GB", "TIB": "1024GB"}
+        sizes = {"MIB": "1MB", "16 * MIB": "16MB", "192 * MIB": "192MB", "16 << 30": "16GB", "TIB": "1024GB"}
         return f"{sizes[low]} to {sizes[high]}"
     bounds = f"{low} to {high}".replace("_", ",") if high[0].isdigit() else f"from {low}"
     return bounds + (", `auto`" if name == "IntegerOrAuto" else "")

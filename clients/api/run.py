@@ -216,7 +216,7 @@ def hostile():
 
 
 def idle_connections(root, node):
-    """With 256 descriptors the port has 32 connections. Further ones replace the oldest ones without a call."""
+    """With 256 descriptors the port has 17 connections. Further ones replace the oldest ones without a call."""
     sleep = {"sql": "select pg_sleep(500)", "query_id": "long"}
     running = later(fails, "504 57014", root, "query", sleep)
     until(lambda: is_running(root, sleep["sql"]))

@@ -13,11 +13,15 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::collections::VecDeque;
+use std::ffi::{c_char, c_int, c_void};
+use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI32, AtomicU16, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use shardforge_core::base::heap::{HeapAccount, HeapMeter};
 use tikv_jemallocator::Jemalloc;
+
+use crate::machine::memory::MemoryUse;
 
 /// The distance between two sample points.
 const POINT_BYTES: usize = 256 << 10;
@@ -142,15 +146,33 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
+unsafe extern "C" {
+    fn mallctl(
+        name: *const c_char,
+        old: *mut c_void,
+        old_bytes: *mut usize,
+        new: *mut c_void,
+        new_bytes: usize,
+    ) -> c_int;
+}
+
+/// Returns the free pages to the system. jemalloc keeps them for ten seconds, and in an idle thread for good.
+pub fn release_free_pages() {
+    // SAFETY: this control of jemalloc takes no value and returns none. 4096 stands for all arenas.
+    unsafe { mallctl(c"arena.4096.purge".as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+}
+
 /// The accounts of the process. Their counts stay zero unless [`CountingAllocator`] is the global allocator.
 #[derive(Debug)]
 pub struct AllocatorMeter {
     unused: Mutex<VecDeque<HeapAccount>>,
+    memory: Arc<MemoryUse>,
 }
 
-impl Default for AllocatorMeter {
-    fn default() -> Self {
-        Self { unused: Mutex::new((1..=u16::MAX).map(HeapAccount).collect()) }
+impl AllocatorMeter {
+    /// Creates the accounts of a node with this memory.
+    pub fn new(memory: Arc<MemoryUse>) -> Self {
+        Self { unused: Mutex::new((1..=u16::MAX).map(HeapAccount).collect()), memory }
     }
 }
 
@@ -169,6 +191,10 @@ impl HeapMeter for AllocatorMeter {
     fn bytes(&self, account: HeapAccount) -> usize {
         usize::try_from(COUNTS[usize::from(account.0)].load(Relaxed)).unwrap_or(0) * POINT_BYTES
     }
+
+    fn scarce_bytes(&self) -> Option<usize> {
+        self.memory.scarce_bytes()
+    }
 }
 
 #[cfg(test)]
@@ -180,7 +206,7 @@ mod tests {
     #[test]
     fn blocks_of_any_size_count_until_any_thread_frees_them() {
         const TOTAL_BYTES: usize = 32 << 20;
-        let meter = AllocatorMeter::default();
+        let meter = AllocatorMeter::new(Arc::default());
         let account = meter.open();
         for bytes in [96, 5_120, 1 << 20, TOTAL_BYTES] {
             let [half, whole] = [bytes / 2, bytes].map(|size| Layout::array::<u8>(size).unwrap());

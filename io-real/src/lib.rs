@@ -4,13 +4,14 @@
 //! - [`front`] serves PostgreSQL clients and metrics, [`api`] gRPC and HTTP, and [`peer`] other nodes and operators.
 //! - [`shell`] connects the listeners to a driver. [`ports`] defines the traits between them.
 //! - [`security`] has TLS, the audit log and the encryption of files.
+//! - [`machine`] has the limits of memory and file descriptors.
 //! - [`mirror`] writes the files that show the cluster to people.
 //! - [`config`] reads the configuration. The commands are in the crate `shardforge-cli`.
 //!
 //! Without the feature `rocksdb` the crate contains only the network code. Simulations run it over a simulated
 //! network.
 
-// Only `allocator`, `rocks::encrypted` and `rocks::recent` may use it.
+// Only `allocator`, `rocks::encrypted`, `rocks::open_files` and `rocks::recent` may use it.
 #![deny(unsafe_code)]
 
 #[cfg(feature = "rocksdb")]
@@ -25,6 +26,7 @@ pub mod disk;
 pub mod driver;
 pub mod front;
 pub mod logs;
+pub mod machine;
 pub mod memory;
 pub mod metrics;
 pub mod mirror;

@@ -86,6 +86,14 @@ pub struct Metrics {
     pub recovery_actions: Family<Label, Counter>,
     /// Free bytes of the data directory, without the reserve.
     pub disk_available: Gauge,
+    /// The value of `cluster.memory_size`.
+    pub memory_limit: Gauge,
+    /// Memory of the process, without the pages of files.
+    pub memory_used: Gauge,
+    /// The file descriptors that the process may have.
+    pub descriptors_limit: Gauge,
+    /// Open file descriptors.
+    pub descriptors_open: Gauge,
     /// Seconds that the clock of this node is ahead of the majority.
     pub clock_offset: Gauge,
     /// Seconds that timestamps are ahead of the clocks of the majority.
@@ -183,6 +191,10 @@ impl Metrics {
         r.register("disk_delay_seconds", "Time of a sync or a read", self.disk_delays.clone());
         r.register("recovery_actions", "Recovery actions", self.recovery_actions.clone());
         r.register("disk_available_bytes", "Free disk space", self.disk_available.clone());
+        r.register("memory_limit_bytes", "Memory that the node may use", self.memory_limit.clone());
+        r.register("memory_used_bytes", "Memory that the node uses", self.memory_used.clone());
+        r.register("descriptors_limit", "Most file descriptors", self.descriptors_limit.clone());
+        r.register("descriptors_open", "Open file descriptors", self.descriptors_open.clone());
         r.register(
             "certificate_expiry_seconds",
             "Remaining validity",

@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use shardforge_core::base::sync::ShortLock;
 use tokio::task::AbortHandle;
 
+use crate::machine::descriptors::Descriptors;
 use crate::repeated;
 
+/// The budget of a node with much memory.
 const BYTES_MAX: usize = 64 << 20;
 /// A connection counts in steps of this size. The first step covers an ordinary login. So that ranks as a silent connection does.
 const STEP_BYTES: usize = 32 << 10;
@@ -31,11 +33,11 @@ impl Port {
     const ALL: [Self; 4] = [Self::Sql, Self::Api, Self::Peer, Self::Metrics];
 
     /// Returns the limit of its connections without a login. The ports for clients limit their file descriptors themselves.
-    fn strangers_max(self) -> usize {
+    fn strangers_max(self, descriptors: &Descriptors) -> usize {
         match self {
             Self::Sql | Self::Api => usize::MAX,
-            Self::Peer => 256,
-            Self::Metrics => 64,
+            Self::Peer => 4 * descriptors.strangers_max(),
+            Self::Metrics => descriptors.strangers_max(),
         }
     }
 }
@@ -51,14 +53,27 @@ fn host_of(address: &str) -> Host {
 }
 
 /// The connections of a node that have not logged in.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Strangers(Arc<ShortLock<Ledger>>);
 
+impl Default for Strangers {
+    fn default() -> Self {
+        Self::new(BYTES_MAX, Arc::default())
+    }
+}
+
 impl Strangers {
+    /// Creates a budget within the buffers and the file descriptors of a node.
+    pub fn new(buffer_bytes: usize, descriptors: Arc<Descriptors>) -> Self {
+        let bytes_max = buffer_bytes.min(BYTES_MAX);
+        Self(Arc::new(ShortLock::new(Ledger { bytes_max, descriptors, ..Ledger::default() })))
+    }
+
     /// Counts a new connection until its login, or until the result is dropped.
     pub(crate) fn enter(&self, port: Port, address: &str) -> Arc<Visit> {
         let mut ledger = self.0.lock();
-        let is_full = port.strangers_max() <= ledger.ports[port as usize].connections;
+        let is_full =
+            port.strangers_max(&ledger.descriptors) <= ledger.ports[port as usize].connections;
         let victim = is_full.then(|| ledger.evict(&[port])).flatten();
         ledger.last_number += 1;
         let number = ledger.last_number;
@@ -66,7 +81,13 @@ impl Strangers {
         drop(ledger);
         victim.into_iter().for_each(Entry::close);
         self.enforce();
-        Arc::new(Visit { strangers: self.clone(), number, is_over: AtomicBool::new(false) })
+        let [is_over, is_surplus] = Default::default();
+        Arc::new(Visit { strangers: self.clone(), number, is_over, is_surplus })
+    }
+
+    /// Returns the number of a port's connections without a login.
+    pub(crate) fn count(&self, port: Port) -> usize {
+        self.0.lock().ports[port as usize].connections
     }
 
     /// Closes a connection of a full port. Returns `false` if all of them have logged in.
@@ -79,7 +100,9 @@ impl Strangers {
     fn enforce(&self) {
         let next_victim = || {
             let mut ledger = self.0.lock();
-            (BYTES_MAX < ledger.steps * STEP_BYTES).then(|| ledger.evict(&Port::ALL)).flatten()
+            (ledger.bytes_max < ledger.steps * STEP_BYTES)
+                .then(|| ledger.evict(&Port::ALL))
+                .flatten()
         };
         std::iter::from_fn(next_victim).for_each(Entry::close);
     }
@@ -90,6 +113,8 @@ pub struct Visit {
     strangers: Strangers,
     number: u64,
     is_over: AtomicBool,
+    /// The port was full when the connection arrived, so its login is refused.
+    pub(crate) is_surplus: AtomicBool,
 }
 
 impl Visit {
@@ -169,6 +194,8 @@ impl Entry {
 /// Each change takes logarithmic time, because the node's thread accepts the connections of a flood.
 #[derive(Default)]
 struct Ledger {
+    bytes_max: usize,
+    descriptors: Arc<Descriptors>,
     entries: BTreeMap<u64, Entry>,
     ports: [PortShare; Port::ALL.len()],
     steps: usize,

@@ -37,6 +37,10 @@ impl HeapMeter for DrawnHeap {
         let is_excess = self.0.lock().as_mut().is_some_and(|rng| rng.chance(EXCESS));
         if is_excess { usize::MAX } else { 0 }
     }
+
+    fn scarce_bytes(&self) -> Option<usize> {
+        None
+    }
 }
 
 impl FaultPlan {

@@ -50,4 +50,7 @@ pub trait HeapMeter: std::fmt::Debug + Send + Sync {
 
     /// Returns the size of the blocks that an account has allocated and that are not freed.
     fn bytes(&self, account: HeapAccount) -> usize;
+
+    /// Returns the free memory of the node if it is short of memory, or else `None`.
+    fn scarce_bytes(&self) -> Option<usize>;
 }

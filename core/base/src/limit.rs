@@ -91,6 +91,8 @@ pub const QUERY_MEMORY_MAX: usize = 256 << 20;
 /// Memory that the allocator may count for a statement, in bytes. The configured sizes of the caches and of the operators
 /// that can spill are added.
 pub const STATEMENT_HEAP_MAX: usize = 512 << 20;
+/// Memory that the allocator may count for a statement even if the node has none left, in bytes. It is one sample of that count.
+pub const STATEMENT_HEAP_MIN: usize = 256 << 10;
 /// Memory of the parsed and planned routines that a catalog keeps, in bytes.
 pub const COMPILED_BYTES_MAX: usize = 128 << 20;
 /// Channels of a session from which on it cannot run LISTEN.

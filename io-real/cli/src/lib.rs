@@ -12,6 +12,7 @@ mod explain;
 mod export;
 mod help;
 mod import;
+mod limits;
 mod listen;
 mod local;
 mod members;

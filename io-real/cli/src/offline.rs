@@ -10,12 +10,13 @@ use shardforge_core::node::{CoreConfig, Node};
 
 use crate::exit::{Exit, fail};
 use crate::operator::block_on;
-use crate::start::{Failure, exit_of, open_stores, raise_file_limit, read_disk, seed};
+use crate::start::{Failure, exit_of, open_stores, read_disk, seed};
 use shardforge_io_real::clock::{BootClock, Clock};
 use shardforge_io_real::config::{self, Layer, Places, Settings};
 use shardforge_io_real::disk::{DataDirectory, LogSync};
 use shardforge_io_real::driver::{Cell, Driver, NodeHandle};
 use shardforge_io_real::logs;
+use shardforge_io_real::machine::descriptors::{Descriptors, raise_limit};
 use shardforge_io_real::metrics::Metrics;
 use shardforge_io_real::peer::{Identity, Links};
 use shardforge_io_real::ports::Completions;
@@ -46,7 +47,6 @@ pub(crate) fn run(flags: &Stopped, work: impl AsyncFnOnce(&dyn NodeHandle) -> Ex
             Err(complaint) => return fail(Exit::Configuration, complaint),
         };
     logs::start("warn", settings.structured_logging);
-    raise_file_limit();
     match block_on(drive(&settings, work)) {
         Ok(Ok(exit)) | Err(exit) => exit,
         Ok(Err(failure)) => exit_of(Err(failure)),
@@ -74,7 +74,8 @@ async fn drive(
         reports.send(log_input(report))
     })
     .map_err(|error| Failure(Exit::Error, format!("cannot start the log thread: {error}")))?;
-    let stores = open_stores(&directory, settings, keys, &completions)?;
+    let descriptors = Descriptors::new(raise_limit(), image.stores.len()).into();
+    let stores = open_stores(&directory, settings, keys, descriptors, &completions)?;
 
     // Assemble the node in offline mode.
     let config =

@@ -4,10 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shardforge_core::auth::origin::TlsRule;
 use shardforge_core::base::id::NodeId;
-use shardforge_core::base::limit;
 use shardforge_core::base::map::HashKey;
 use shardforge_core::base::stack;
 use shardforge_core::node::effect::HaltReason;
@@ -19,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::exit::{Exit, fail};
 use crate::listen::{Addresses, bind, bind_quic};
-use crate::{Start, demo, members, number, service};
+use crate::{Start, demo, limits, members, number, service};
 use shardforge_io_real::allocator::AllocatorMeter;
 use shardforge_io_real::cells::SessionThreads;
 use shardforge_io_real::clock::{BootClock, Clock};
@@ -28,9 +26,10 @@ use shardforge_io_real::disk::{
     DataDirectory, DirectoryError, LOG_FOLDER, LogFiles, LogSync, RESERVE_BYTES, list_segments,
     watch_space,
 };
-use shardforge_io_real::front::pgwire::Admission;
 use shardforge_io_real::front::scram;
 use shardforge_io_real::logs;
+use shardforge_io_real::machine::descriptors::Descriptors;
+use shardforge_io_real::machine::memory::MemoryUse;
 use shardforge_io_real::metrics::Metrics;
 use shardforge_io_real::mirror::Mirrors;
 use shardforge_io_real::password;
@@ -56,16 +55,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The reserve on disk of a node of a demo. Its folder may be in memory.
 const DEMO_RESERVE_BYTES: u64 = 1 << 20;
 
-/// File descriptors that clients cannot take from the stores, the log and the peers.
-const DESCRIPTORS_RESERVED: usize = 8_192;
-
 /// Runs `start`.
 pub(crate) fn run(mut flags: Start) -> Exit {
     HashKey::install(seed().0);
     if flags.child_of_demo.is_some_and(|parent| !demo::end_with_demo(parent)) {
         return fail(Exit::Error, "the demo of this node has ended");
     }
-    let mut settings = match configure(&flags) {
+    let mut settings = match configure(&flags, None) {
         Ok(settings) => settings,
         Err(Refused::Usage(sentence)) => return fail(Exit::Usage, sentence),
         Err(Refused::Configuration(complaint)) => return fail(Exit::Configuration, complaint),
@@ -124,8 +120,8 @@ fn places(flags: &Start) -> Places {
     }
 }
 
-/// Reads and checks the configuration, before any file or listener is opened.
-fn configure(flags: &Start) -> Result<Settings, Refused> {
+/// Reads and checks the configuration. The first call comes before any file or listener is opened.
+fn configure(flags: &Start, running_memory_bytes: Option<usize>) -> Result<Settings, Refused> {
     // The flags form the layer that overrides all other sources.
     let mut layer = Layer::default();
     for (flag, key, value) in [
@@ -148,7 +144,7 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
     if !flags.join.is_empty() {
         layer.set_list("--join", "cluster.cluster_members", &flags.join)?;
     }
-    let mut settings = config::load(&places(flags), layer)?;
+    let mut settings = config::load(&Places { running_memory_bytes, ..places(flags) }, layer)?;
 
     // Derive the members, and check the keys that depend on each other.
     members::resolve(&mut settings, flags.single_node).map_err(Refused::Usage)?;
@@ -249,7 +245,8 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     let metrics = Metrics::default();
     let observer = observer(settings, node.machine_number(), &metrics)?;
     let (tls, audit) = protect(settings, &metrics)?;
-    let admission = admission(settings, tls.clone());
+    let admission = limits::admission(settings, image.stores.len(), tls.clone(), &metrics)
+        .map_err(|error| Failure(Exit::Error, format!("cannot start: {error}")))?;
     let ports = if let Some(ports) = first_ports { ports } else { bind(settings).await? };
     let quic = bind_quic(&ports, tls.as_ref(), settings)?;
     let addresses = Addresses::of(&ports, settings);
@@ -269,12 +266,13 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         .map_err(|error| Failure(Exit::Error, format!("cannot start the log thread: {error}")))?;
     let mirrors =
         Mirrors { data: settings.data.clone(), is_encrypted: keys.is_some(), keys: configured };
-    let stores =
-        open_stores(&directory, settings, keys, &completions)?.timed(metrics.disk_reads.clone());
+    let descriptors = Arc::clone(&admission.descriptors);
+    let stores = open_stores(&directory, settings, keys, descriptors, &completions)?
+        .timed(metrics.disk_reads.clone());
 
     // Start the session cells and assemble the node.
     let clock = BootClock::default();
-    let config = core_config(flags, settings, &addresses, superuser);
+    let config = core_config(flags, settings, &addresses, superuser, Arc::clone(&admission.memory));
     let cells = SessionThreads::start(settings.cells, clock, seed(), &metrics)
         .map_err(|error| Failure(Exit::Error, format!("cannot start a session cell: {error}")))?;
     let core = Node::new(node, config, seed(), clock.now());
@@ -377,6 +375,7 @@ pub(crate) fn open_stores(
     directory: &DataDirectory,
     settings: &Settings,
     keys: Option<Arc<DataKeys>>,
+    descriptors: Arc<Descriptors>,
     completions: &Completions,
 ) -> Result<RocksStores, Failure> {
     let config = RocksConfig {
@@ -389,6 +388,7 @@ pub(crate) fn open_stores(
         universal_compaction: settings.universal_compaction,
         statistics_every_s: settings.statistics_every_s,
         keys,
+        descriptors,
         ..RocksConfig::default()
     };
     let completions = completions.clone();
@@ -420,6 +420,7 @@ fn core_config(
     settings: &Settings,
     addresses: &Addresses,
     superuser: Option<ScramVerifier>,
+    memory: Arc<MemoryUse>,
 ) -> CoreConfig {
     let mut secret = [0; 32];
     scram::random(&mut secret);
@@ -451,8 +452,8 @@ fn core_config(
         versions_ttl: Duration::from_secs(settings.gc_ttl_sec),
         tuning: settings.tuning.clone(),
         contains_panics: true,
-        heap: Some(Arc::new(AllocatorMeter::default())),
-        ..CoreConfig::default()
+        heap: Some(Arc::new(AllocatorMeter::new(memory))),
+        ..limits::core_defaults(settings)
     }
 }
 
@@ -486,28 +487,6 @@ async fn signals(stop: watch::Sender<bool>) {
     std::process::exit(i32::from(Exit::Error as u8));
 }
 
-/// Allows the process as many open files as the system does.
-pub(crate) fn raise_file_limit() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    // If this fails, the lower limit applies.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-}
-
-fn admission(settings: &Settings, tls: Option<Arc<Tls>>) -> Admission {
-    raise_file_limit();
-    let descriptors = getrlimit(Resource::Nofile)
-        .current
-        .and_then(|count| usize::try_from(count).ok())
-        .unwrap_or(usize::MAX);
-    let for_clients = descriptors - DESCRIPTORS_RESERVED.min(descriptors / 2);
-    Admission {
-        tls,
-        login_timeout: settings.tuning.sql.login_timeout,
-        message_bytes_max: settings.message_bytes_max,
-        ..Admission::of(limit::CONNECTIONS_MAX.min(for_clients))
-    }
-}
-
 /// Reports changes of the free space and of the configuration to the node. Returns the keys in use.
 fn watch_surroundings(
     flags: &Start,
@@ -528,13 +507,14 @@ fn watch_surroundings(
     })?;
     let places = places(flags);
     let flags = flags.clone();
+    let memory_bytes = settings.memory_bytes;
     let data = settings.data.clone();
     let key_file = settings.security.encryption_key_path.clone();
     if let Some(tls) = tls.clone() {
         tls.watch(metrics.certificate_expiry.clone())?;
     }
     let load = move || {
-        let settings = configure(&flags).map_err(|refused| match refused {
+        let settings = configure(&flags, Some(memory_bytes)).map_err(|refused| match refused {
             Refused::Usage(sentence) => sentence.to_owned(),
             Refused::Configuration(complaint) => complaint.to_string(),
         })?;

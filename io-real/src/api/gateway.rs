@@ -66,7 +66,7 @@ pub(crate) struct Gateway {
     pub(super) registry: Registry,
     pub(super) history: Arc<History>,
     pub(super) serving: watch::Receiver<bool>,
-    /// Becomes true when the node begins to drain.
+    /// Becomes true when the node takes no further calls.
     pub(super) stop: watch::Receiver<bool>,
     pub(super) free_bodies: Arc<Semaphore>,
     uploads: Arc<UploadBudget>,
@@ -133,6 +133,9 @@ impl Caller {
     /// Starts a call. Dropping its events cancels it.
     pub(super) fn start(&self, checked: Checked) -> Result<Events, SqlError> {
         let (call, mut options) = checked?;
+        if !self.link.visit.is_over() {
+            self.gateway.admission.check_login(&self.link.visit)?;
+        }
         // The login of a new connection is a call of its own. So a long first call does not count as a stranger's.
         if !self.link.visit.is_over() && !matches!(call, ApiCall::Login | ApiCall::Authorize(..)) {
             let login = ApiCall::Authorize(Clearance::Any, "");
@@ -184,8 +187,11 @@ impl Caller {
 
     /// Sets the memory of the request. More than a small amount needs a login, and counts for the role until the end of the call.
     pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), SqlError> {
-        if self.memory.is_none() && COPIES * FREE_BYTES < bytes {
-            self.memory = Some(Arc::new(self.identify().await?));
+        if COPIES * FREE_BYTES < bytes {
+            self.gateway.admission.check_memory(bytes)?;
+            if self.memory.is_none() {
+                self.memory = Some(Arc::new(self.identify().await?));
+            }
         }
         self.memory.as_ref().map_or(Ok(()), |memory| memory.resize(bytes.max(COPIES * FREE_BYTES)))
     }

@@ -12,19 +12,23 @@ use crate::strangers::Visit;
 
 /// Unsent responses of a connection above which its further calls are refused.
 const OWN_BYTES_MAX: usize = 64 << 20;
-/// Unsent responses of all connections above which the slowest readers are disconnected.
-pub(super) const UNSENT_BYTES_MAX: usize = 512 << 20;
 /// A client makes progress whenever it takes so much of a response.
 const PIECE_BYTES: usize = 128 << 10;
 /// Simultaneous streams of reflection or health on one connection. They need no login, and each holds buffers.
 const OPEN_STREAMS_MAX: usize = 4;
 
 /// The responses of all connections that their clients have not taken yet.
-#[derive(Default)]
 pub(super) struct Backlog {
     bytes: AtomicUsize,
-    /// Notified while they exceed [`UNSENT_BYTES_MAX`].
+    bytes_max: usize,
+    /// Notified while they exceed `bytes_max`.
     pub(super) overflow: Notify,
+}
+
+impl Backlog {
+    pub(super) fn new(bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { bytes: AtomicUsize::new(0), bytes_max, overflow: Notify::new() })
+    }
 }
 
 #[derive(Default)]
@@ -106,7 +110,7 @@ impl Link {
         drop(state);
         self.visit.charge(bytes.len());
         let earlier = self.backlog.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-        if UNSENT_BYTES_MAX < earlier + bytes.len() {
+        if self.backlog.bytes_max < earlier + bytes.len() {
             self.backlog.overflow.notify_one();
         }
         Bytes::from_owner(Unsent(bytes, Arc::clone(self)))
@@ -163,7 +167,7 @@ mod tests {
     use crate::strangers::{Port, Strangers};
 
     fn waiting(bytes: usize, is_trusted: bool) -> (Arc<Link>, Vec<Bytes>) {
-        let link = Link::new(Arc::default(), Strangers::default().enter(Port::Api, ""));
+        let link = Link::new(Backlog::new(usize::MAX), Strangers::default().enter(Port::Api, ""));
         let pieces = link.pieces(vec![0; bytes].into());
         if is_trusted {
             link.visit.end();

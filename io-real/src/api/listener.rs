@@ -23,7 +23,7 @@ use tokio::time::{Instant, interval, sleep, timeout};
 
 use super::gateway::{Caller, Gateway};
 use super::hangup::WatchedStream;
-use super::link::{Backlog, Link, UNSENT_BYTES_MAX};
+use super::link::{Backlog, Link};
 use super::{bulk, grpc, guard, history, http};
 use crate::config::is_loopback;
 use crate::front::TLS_RECORD;
@@ -57,12 +57,13 @@ pub(crate) async fn serve<L: Listener>(
     let routers = Arc::new([http::router(), grpc::router(&gateway)]);
     let recorder = tokio::spawn(history::record(Arc::clone(&gateway)));
     let mut open = Connections::new();
-    let backlog = Arc::<Backlog>::default();
+    let admission = &gateway.admission;
+    let backlog = Backlog::new(admission.unsent_bytes_max);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = backlog.overflow.notified() => {
-                disconnect_slow_readers(&mut open);
+                disconnect_slow_readers(&mut open, admission.unsent_bytes_max);
                 continue;
             }
             _ = end.wait_for(|end| *end) => break,
@@ -74,17 +75,16 @@ pub(crate) async fn serve<L: Listener>(
             continue;
         };
         open.retain(|(_, task)| !task.is_finished());
-        // The SQL port may use most file descriptors.
-        let is_full = gateway.admission.connections_max / 4 <= open.len();
-        let strangers = &gateway.admission.strangers;
-        if is_full && !strangers.displace(Port::Api) {
-            // Otherwise one role could keep all others out with idle connections.
-            let Some(oldest) = open.iter().position(|(link, _)| link.state().calls == 0) else {
-                continue;
-            };
+        // Otherwise one role could keep all others out with idle connections.
+        if admission.is_full(Port::Api, open.len())
+            && let Some(oldest) =
+                open.iter().position(|(link, _)| link.visit.is_over() && link.state().calls == 0)
+        {
             open.remove(oldest).1.abort();
+            // That connection frees its file descriptor.
+            tokio::task::yield_now().await;
         }
-        let visit = strangers.enter(Port::Api, &stream.peer_name());
+        let visit = admission.enter(Port::Api, open.len(), &stream.peer_name()).await;
         let link = Link::new(Arc::clone(&backlog), Arc::clone(&visit));
         let served = connection(
             Examined::metered(stream, &visit),
@@ -100,10 +100,6 @@ pub(crate) async fn serve<L: Listener>(
         let task = tokio::spawn(logged);
         visit.runs_in(task.abort_handle());
         open.push((link, task));
-        if is_full {
-            // The displaced connection frees its file descriptor.
-            tokio::task::yield_now().await;
-        }
     }
     drop(listener);
     recorder.abort();
@@ -114,9 +110,9 @@ pub(crate) async fn serve<L: Listener>(
 }
 
 /// Ends connections until the unsent responses fit their limit. No error could replace a response, because its call has committed.
-fn disconnect_slow_readers(open: &mut Connections) {
+fn disconnect_slow_readers(open: &mut Connections, bytes_max: usize) {
     let mut unsent: usize = open.iter().map(|(link, _)| link.state().unsent_bytes).sum();
-    while UNSENT_BYTES_MAX < unsent
+    while bytes_max < unsent
         && let Some(slowest) = (0..open.len()).max_by_key(|at| open[*at].0.burden())
     {
         let (link, task) = open.remove(slowest);

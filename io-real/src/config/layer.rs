@@ -142,6 +142,11 @@ impl Layer {
 }
 
 impl Layer {
+    /// Returns the size that this source gives a key.
+    pub(super) fn bytes(&self, key: &str) -> Option<usize> {
+        self.values.get(key)?.clone().try_deserialize().ok()
+    }
+
     /// Returns the keys that this source sets, each with its place.
     pub fn places(&self) -> impl Iterator<Item = (&'static str, String)> {
         let place = |value: &Value| value.origin().unwrap_or_default().to_owned();

@@ -5,6 +5,7 @@
 //!
 //! `docs/reference/configuration.md` lists the keys.
 
+pub mod budgets;
 mod layer;
 #[cfg(feature = "rocksdb")]
 pub mod reload;
@@ -24,6 +25,7 @@ use shardforge_core::sql::context::server::{AnalyticSettings, ConfiguredKey, Ser
 
 use crate::api::ApiSettings;
 use crate::cells::CellSettings;
+use crate::machine::memory;
 use crate::peer::Transport;
 
 pub use layer::{Complaint, Layer, expand_home};
@@ -65,6 +67,14 @@ pub struct Settings {
     pub election_timeout_ms: u64,
     /// Interval between a leader's heartbeats.
     pub heartbeat_interval_ms: u64,
+    /// The memory that the node may use.
+    pub memory_bytes: usize,
+    /// The key and the size of each budget of memory.
+    pub budgets: Vec<(&'static str, usize)>,
+    /// Size of the Raft logs of all shards in memory.
+    pub log_memory_bytes: usize,
+    /// Size of the unsent responses of the API. Connections without a login get at most as much.
+    pub buffer_bytes: usize,
     /// Size of RocksDB's block cache, shared by all shards.
     pub block_cache_bytes: usize,
     /// Size of the cache for frequently read rows, shared by all shards.
@@ -136,6 +146,8 @@ pub struct Places {
     pub home: Option<String>,
     /// The environment variables.
     pub variables: Vec<(String, String)>,
+    /// The memory with which the node was started, if it runs. The budgets follow a new size only after a restart.
+    pub running_memory_bytes: Option<usize>,
 }
 
 impl Places {
@@ -151,6 +163,7 @@ impl Places {
                     Some((name.into_string().ok()?, value.into_string().ok()?))
                 })
                 .collect(),
+            running_memory_bytes: None,
         }
     }
 
@@ -197,6 +210,15 @@ pub fn load(places: &Places, flags: Layer) -> Result<Settings, Complaint> {
     {
         return Err(all);
     }
+
+    // Add the defaults that depend on the machine.
+    let memory_bytes = match layers.iter().rev().find_map(|layer| layer.bytes(budgets::MEMORY)) {
+        Some(bytes) => bytes,
+        None => budgets::default_memory_bytes(memory::available_bytes()),
+    };
+    layers[0].set_flag(layer::DEFAULT, budgets::MEMORY, &memory_bytes.to_string())?;
+    layers.insert(0, budgets::defaults(places.running_memory_bytes.unwrap_or(memory_bytes))?);
+
     let mut origins = BTreeMap::new();
     let mut builder = Config::builder();
     for layer in layers {
@@ -291,6 +313,12 @@ impl Reading<'_> {
             election_timeout_ms,
             heartbeat_interval_ms,
 
+            memory_bytes: self.value(budgets::MEMORY)?,
+            budgets: budgets::keys()
+                .map(|key| self.value(key).map(|bytes| (key, bytes)))
+                .collect::<Result<_, _>>()?,
+            log_memory_bytes: self.value("raft.log_memory_size")?,
+            buffer_bytes: self.value("network.buffer_size")?,
             block_cache_bytes: self.value("storage.block_cache_size")?,
             cells: self.cells()?,
             row_cache_bytes: self.value("storage.row_cache_size")?,

@@ -31,6 +31,7 @@ impl Directory {
             system: self.0.join("etc.toml"),
             home: Some(self.0.join("home").display().to_string()),
             variables: variables.iter().map(to_owned_pair).collect(),
+            running_memory_bytes: None,
         }
     }
 }
@@ -99,6 +100,27 @@ fn both_spellings_of_sizes_and_nodes_are_read() {
     let settings = load(&directory.places(&environment), Layer::default()).unwrap();
     assert_eq!((settings.block_cache_bytes, settings.write_buffer_bytes), (1 << 30, 2 << 20));
     assert_eq!(settings.node, Some(3));
+}
+
+#[test]
+fn the_memory_determines_each_budget_that_is_not_configured() {
+    let directory = Directory::new("memory");
+    let sized = |size| directory.places(&[("SHARDFORGE_CLUSTER_MEMORY_SIZE", size)]);
+    let settings = |places: &Places| load(places, Layer::default()).unwrap();
+    for size in ["192MB", "409MB", "3GB", "24GB", "1024GB"] {
+        let Settings { budgets, memory_bytes, block_cache_bytes, write_buffer_bytes, .. } =
+            settings(&sized(size));
+        let separate = budgets.iter().filter(|(key, _)| budgets::is_separate(key));
+        assert!(separate.map(|(_, bytes)| bytes).sum::<usize>() < memory_bytes / 8 * 7, "{size}");
+        assert!(2 * write_buffer_bytes <= block_cache_bytes, "{size}");
+        assert!(memory_bytes < 16 << 30 || memory_bytes / 2 < block_cache_bytes, "{size}");
+    }
+
+    directory.write("shardforge.toml", "storage.row_cache_size = '7MB'");
+    let small = settings(&sized("409MB"));
+    assert_eq!(small.row_cache_bytes, 7 << 20);
+    let running = Places { running_memory_bytes: Some(small.memory_bytes), ..sized("24GB") };
+    assert_eq!(settings(&running).budgets, small.budgets);
 }
 
 #[test]

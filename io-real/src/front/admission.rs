@@ -1,17 +1,21 @@
-//! What precedes a login: the limits of the SQL port, and the start of TLS.
+//! What precedes a login: the limits of the ports for clients, and the start of TLS.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::pgwire::LOGIN_DEADLINE;
+use crate::machine::descriptors::Descriptors;
+use crate::machine::memory::MemoryUse;
 use crate::ports::AnyStream;
 use crate::security::Fallible;
 use crate::security::tls::{Handshake, Tls};
-use crate::strangers::Strangers;
+use crate::strangers::{Port, Strangers, Visit};
 use crate::stream::Examined;
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -22,8 +26,12 @@ pub(crate) const TLS_RECORD: u8 = 22;
 /// How clients are admitted.
 #[derive(Clone)]
 pub struct Admission {
-    /// Most open connections, also of clients that have not logged in.
-    pub connections_max: usize,
+    /// Limits the number of connections.
+    pub descriptors: Arc<Descriptors>,
+    /// No client logs in while all of it is used.
+    pub memory: Arc<MemoryUse>,
+    /// Unsent responses of the API above which the slowest readers are disconnected.
+    pub unsent_bytes_max: usize,
     /// Time for a client to log in.
     pub login_timeout: Duration,
     /// Largest message of a client.
@@ -34,16 +42,61 @@ pub struct Admission {
     pub strangers: Strangers,
 }
 
-impl Admission {
-    /// The default limits, for a number of connections.
-    pub fn of(connections_max: usize) -> Self {
+impl Default for Admission {
+    fn default() -> Self {
         Self {
-            connections_max,
+            descriptors: Arc::default(),
+            memory: Arc::default(),
+            unsent_bytes_max: 512 << 20,
             login_timeout: LOGIN_DEADLINE,
             message_bytes_max: limit::CLIENT_MESSAGE_BYTES_MAX,
             tls: None,
             strangers: Strangers::default(),
         }
+    }
+}
+
+impl Admission {
+    /// Whether a port with so many open connections has no descriptor for a further login.
+    pub(crate) fn is_full(&self, port: Port, open: usize) -> bool {
+        self.logins_max(port) <= open.saturating_sub(self.strangers.count(port))
+    }
+
+    /// Counts a new connection of a port that has `open` ones. A full port accepts it too, so that the client gets an error.
+    pub(crate) async fn enter(&self, port: Port, open: usize, address: &str) -> Arc<Visit> {
+        let is_surplus = self.is_full(port, open);
+        let spare = self.descriptors.strangers_max();
+        if self.logins_max(port) + spare <= open && spare <= self.strangers.count(port) {
+            self.strangers.displace(port);
+            // The displaced connection frees its file descriptor.
+            tokio::task::yield_now().await;
+        }
+        let visit = self.strangers.enter(port, address);
+        visit.is_surplus.store(is_surplus, Ordering::Relaxed);
+        visit
+    }
+
+    fn logins_max(&self, port: Port) -> usize {
+        if port == Port::Api { self.descriptors.api_max() } else { self.descriptors.sql_max() }
+    }
+
+    /// Checks that the node can afford a login. Fails with 53300 for lack of descriptors, and with 53200 for lack of memory.
+    pub(crate) fn check_login(&self, visit: &Visit) -> Result<(), SqlError> {
+        if visit.is_surplus.load(Ordering::Relaxed) {
+            let error =
+                SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
+            return Err(error.detail("The node has no file descriptor for a further client."));
+        }
+        self.check_memory(1)
+    }
+
+    /// Fails with 53200 if the node is short of memory, and has less than `bytes` left.
+    pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), SqlError> {
+        if self.memory.scarce_bytes().is_some_and(|free_bytes| free_bytes < bytes) {
+            let error = SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory");
+            return Err(error.detail("The node has reached cluster.memory_size."));
+        }
+        Ok(())
     }
 
     /// Starts TLS if the client asks for it. Reads no byte beyond the request, so no plain byte can pass as an

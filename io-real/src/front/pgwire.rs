@@ -57,7 +57,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The memory of a parameter of the start-up packet, without its text.
 const PARAMETER_BYTES: usize = 128;
 
-/// A connection on its way to a session cell. `Admission::connections_max` bounds their number.
+/// A connection on its way to a session cell. `Admission::descriptors` bounds their number.
 pub type Arrival = (std::net::TcpStream, Arc<Admission>, Arc<Visit>);
 
 /// How new connections reach the session cells. The default has none.
@@ -95,19 +95,9 @@ pub async fn serve<L: Listener>(
         node_handle.metrics().connections.inc();
         let counts =
             Vec::from_iter(open.iter().map(|cell_admission| Arc::strong_count(cell_admission) - 1));
-        let is_full = admission.connections_max <= counts.iter().sum();
-        if is_full && !admission.strangers.displace(Port::Sql) {
-            node_handle.metrics().connections_refused.inc();
-            repeated::warn("client refused", &stream.peer_name(), "too many connections");
-            continue;
-        }
         let cell = place_connection(&counts, cells.direct_max).0;
         let place = Arc::clone(&open[cell]);
-        let visit = admission.strangers.enter(Port::Sql, &stream.peer_name());
-        if is_full {
-            // The displaced connection frees its file descriptor.
-            tokio::task::yield_now().await;
-        }
+        let visit = admission.enter(Port::Sql, counts.iter().sum(), &stream.peer_name()).await;
         if cell == 0 {
             spawn_client(stream, &node_handle, place, &visit);
             continue;
@@ -325,6 +315,10 @@ impl Client {
                 if let ClientRequest::Startup { user, parameters, .. } = &request {
                     self.visit.charge(parameters.len() * PARAMETER_BYTES);
                     self.user.clone_from(user);
+                }
+                if let Err(error) = self.admission.check_login(&self.visit) {
+                    self.refuse(error);
+                    return false;
                 }
                 self.open_session();
                 self.request(request);

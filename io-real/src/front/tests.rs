@@ -102,7 +102,8 @@ async fn client(node_handle: &Rc<Scripted>) -> TcpStream {
     let (stopper, stop) = watch::channel(false);
     let served: Rc<dyn NodeHandle> = Rc::clone(node_handle) as _;
     tokio::task::spawn_local(async move {
-        pgwire::serve(listener, served, pgwire::Admission::of(9), Default::default(), stop).await;
+        pgwire::serve(listener, served, pgwire::Admission::default(), Default::default(), stop)
+            .await;
         drop(stopper);
     });
     let mut client = TcpStream::connect(address).await.unwrap();

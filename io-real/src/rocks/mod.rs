@@ -11,7 +11,7 @@
 //!
 //! * A flush covers all column families (`atomic_flush`), so after a crash they contain the same moment. Only the rows
 //!   of a load can be ahead of it.
-//! * All stores share one block cache and one limit for memtables.
+//! * All stores share one block cache, one limit for memtables, and one for open files.
 //! * The caller never waits for the disk, a write, a flush or a compaction.
 //! * No write goes to RocksDB's own log.
 
@@ -23,6 +23,7 @@ mod cursor;
 mod environment;
 mod ingest;
 mod memtables;
+mod open_files;
 mod options;
 mod readers;
 mod snapshot;

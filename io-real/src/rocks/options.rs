@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::memtables::Memtables;
+use super::open_files::OpenFiles;
+use crate::machine::descriptors::Descriptors;
 use crate::security::encryption::DataKeys;
 
 /// Sizes for all stores of a node together.
@@ -17,6 +19,8 @@ pub struct RocksConfig {
     pub block_cache_bytes: usize,
     /// Size of all memtables together.
     pub write_buffer_bytes: usize,
+    /// Limits the open files.
+    pub descriptors: Arc<Descriptors>,
     /// Number of threads for flushes and compactions.
     pub background_jobs: i32,
     /// Memtables of one column family.
@@ -40,6 +44,7 @@ impl Default for RocksConfig {
         Self {
             block_cache_bytes: 256 << 20,
             write_buffer_bytes: 128 << 20,
+            descriptors: Arc::default(),
             background_jobs: 2,
             workers: 1,
             temporary: None,
@@ -66,6 +71,7 @@ pub(super) struct Shared {
     /// The options of a database. All databases that are opened with them share one limit for the rate of writes.
     database: Options,
     pub(super) memtables: Arc<Memtables>,
+    pub(super) open_files: OpenFiles,
     pub(super) environment: Env,
 }
 
@@ -101,7 +107,8 @@ impl Shared {
         let memtables = Arc::new(Memtables::new(config.write_buffer_bytes, &cache));
         let environment = super::environment::environment(config.keys.clone());
         let database = Self::database_options(&config, &environment, &memtables);
-        Self { environment, config, cache, database, memtables }
+        let open_files = OpenFiles::new(Arc::clone(&config.descriptors));
+        Self { environment, config, cache, database, memtables, open_files }
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
@@ -109,8 +116,10 @@ impl Shared {
     }
 
     /// Returns the options of a database.
-    pub(super) fn database(&self) -> &Options {
-        &self.database
+    pub(super) fn database(&self) -> Options {
+        let mut options = self.database.clone();
+        options.set_max_open_files(self.open_files.files_max() as i32);
+        options
     }
 
     fn database_options(config: &RocksConfig, environment: &Env, memtables: &Memtables) -> Options {
@@ -129,8 +138,8 @@ impl Shared {
         // then lag behind a load, and RocksDB stops the writes.
         options.set_ratelimiter(256 << 20, 100_000, 10);
         options.set_paranoid_checks(true);
-        // All table files stay open. Otherwise a cell would wait for the lock of a thread that opens one.
-        options.set_max_open_files(-1);
+        // Each shard of the cache of open files holds at least one.
+        options.set_table_cache_num_shard_bits(1);
         options.set_max_log_file_size(4 << 20);
         options.set_keep_log_file_num(2);
         // With RocksDB's 4 MiB, the manifest would be nearly all of an empty store.

@@ -16,6 +16,7 @@ use shardforge_core::storage::versioned::{Cursor, Readable};
 
 use super::cursor::{CursorScope, RocksCursor, Snapshot};
 use super::memtables::Memtables;
+use super::open_files::StoreDescriptors;
 use super::options::{Shared, family_name};
 
 /// A key greater than all keys of a family.
@@ -29,6 +30,7 @@ pub(super) struct RocksStore {
     id: ShardId,
     path: Arc<Path>,
     db: Arc<DB>,
+    _descriptors: Option<Arc<StoreDescriptors>>,
     pub(super) memtables: Arc<Memtables>,
     /// The damage that has made a write fail. The store lacks that write, so it must not be read or flushed.
     broken: Arc<OnceLock<StorageError>>,
@@ -61,7 +63,7 @@ impl RocksStore {
             options.set_disable_auto_compactions(path.join(DAMAGED).exists());
             ColumnFamilyDescriptor::new(family_name(f), options)
         });
-        let db = DB::open_cf_descriptors(shared.database(), path, families)
+        let db = DB::open_cf_descriptors(&shared.database(), path, families)
             .map_err(|e| explain_open(id, &e))?;
         super::ingest::remove_file(path)?;
         let db = Arc::new(db);
@@ -73,6 +75,7 @@ impl RocksStore {
             file_options: Arc::new(shared.table_file()),
             fills_cache: true,
             verifications: Arc::default(),
+            _descriptors: Some(shared.open_files.add(&db)),
             db,
             memtables: Arc::clone(&shared.memtables),
             environment: shared.environment.clone(),
@@ -97,6 +100,7 @@ impl RocksStore {
             is_encrypted: false,
             snapshot: None,
             memtables: Arc::clone(&shared.memtables),
+            _descriptors: None,
             db: Arc::new(DB::open(&options, path).unwrap()),
         }
     }

@@ -95,7 +95,7 @@ async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoi
     let (network, quic) = crate::udp::open(number, PEER_PORT, &parts.metrics).await?;
     let (_running, stop) = watch::channel(false);
     let setting = Setting {
-        admission: Admission::of(100),
+        admission: Admission::default(),
         security: Security { entropy: |bytes| bytes.fill(7), ..Security::default() },
         drain_timeout: Duration::from_secs(5),
         stop,

@@ -2,6 +2,8 @@
 //!
 //! The limit is checked where a statement pauses or waits, so it ends the statement as a timeout does. The count
 //! begins with the first check. Most statements end before it, and their allocations then cost nothing more.
+//!
+//! While the node is short of memory, a statement can hold only as much as is still free. So the largest one ends first.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -62,12 +64,22 @@ impl HeapLimit {
         let base_bytes = self.base_bytes.get().map_or(bytes, |base| base.min(bytes));
         self.base_bytes.set(Some(base_bytes));
         let held_bytes = bytes - base_bytes;
-        if held_bytes <= limit::STATEMENT_HEAP_MAX || held_bytes <= self.bytes_max() {
+        if held_bytes <= limit::STATEMENT_HEAP_MIN {
             return Ok(());
         }
+        let detail = match self.meter.as_ref().and_then(|meter| meter.scarce_bytes()) {
+            _ if self.bytes_max() < held_bytes => {
+                format!("A statement can hold at most {} bytes.", self.bytes_max())
+            }
+            Some(free_bytes) if free_bytes < held_bytes => {
+                format!(
+                    "The statement holds {held_bytes} bytes, and the node has {free_bytes} left."
+                )
+            }
+            Some(_) | None => return Ok(()),
+        };
         // The rollback must not fail, too.
         self.base_bytes.set(None);
-        let detail = format!("A statement can hold at most {} bytes.", self.bytes_max());
         Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory for the statement")
             .detail(detail))
     }

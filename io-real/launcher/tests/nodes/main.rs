@@ -5,6 +5,7 @@
 mod api;
 mod elastic;
 mod load;
+mod machine;
 mod membership;
 mod memory;
 mod mirrors;

@@ -1,0 +1,81 @@
+//! Tests of nodes with little memory and few file descriptors.
+
+use std::io::Write;
+
+use shardforge_launcher::{Node, Security, get, http, until};
+
+use crate::session::{Ask, Session, connect};
+use crate::support::{Text, files, insecure, prepared, wait_serving};
+
+const HEADERS: &str = "Content-Type: application/json\r\nAuthorization: Basic cG9zdGdyZXM6\r\n";
+
+fn metric(node: &Node, name: &str) -> usize {
+    let text = get(&node.http, "/metrics");
+    let value = text.lines().find_map(|line| line.strip_prefix(&format!("shardforge_{name} ")));
+    value.expect(name).parse().unwrap()
+}
+
+/// Opens sessions until one is refused with this SQLSTATE.
+fn fill(node: &Node, state: &str) -> Vec<Session> {
+    let open = |_| {
+        let opened = Session::open(&node.sql, "postgres");
+        opened.inspect_err(|error| error.to_string().assert_has(state)).ok()
+    };
+    let sessions = Vec::from_iter((0..500).map_while(open));
+    assert!(sessions.len() < 500, "no session was refused");
+    sessions
+}
+
+#[test]
+fn idle_clients_leave_the_stores_their_file_descriptors() {
+    let settings = "sharding.initial_shard_count = 60\nraft.max_snapshot_interval_sec = 1";
+    let mut cluster = prepared(1, Security::Insecure, settings);
+    let [node] = cluster.split();
+    node.wrapper = ["prlimit", "--nofile=256:1024"].map(str::to_owned).into();
+    node.flags.extend(["--api-addr".to_owned(), node.api.clone()]);
+    node.enable_metrics();
+    wait_serving(node.start());
+    node.log().assert_has("raise the hard limit (ulimit -Hn, LimitNOFILE) to 8192");
+    assert_eq!(metric(node, "descriptors_limit"), 1_024);
+
+    // Each further store takes descriptors from the clients.
+    let before = fill(node, "53300").len();
+    node.operate("shard split 1").exits(0);
+    node.operate("shard split 2").exits(0);
+    let mut sessions = fill(node, "53300");
+    assert!(sessions.len() < before, "{before} sessions");
+
+    // The API has its own share, and refuses a client if all of its connections run a call.
+    let mut calls = Vec::new();
+    until(|| {
+        let body = r#"{"sql": "select pg_sleep(500)"}"#;
+        let head = format!("POST /v1/query HTTP/1.1\r\nHost: {}\r\n{HEADERS}", node.api);
+        let mut stream = connect(&node.api).unwrap();
+        write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        calls.push(stream);
+        let answer = http(&node.api, "POST /v1/query", HEADERS, r#"{"sql": "select 1"}"#);
+        answer.is_ok_and(|answer| answer.contains("no file descriptor") && answer.contains("53300"))
+    });
+    drop(calls);
+
+    // All stores are flushed while the clients are connected.
+    sessions[0].query("create table t (id int primary key)");
+    sessions[0].query("insert into t select generate_series(1, 2000)");
+    until(|| 60 < files(&node.data, "shards/*/data/*.sst").len());
+    until(|| 500 < metric(node, "descriptors_open"));
+    assert_eq!(node.stop(), Some(0));
+}
+
+#[test]
+fn a_node_that_is_short_of_memory_refuses_large_statements_and_recovers() {
+    let cluster = insecure(1, "cluster.memory_size = '192MB'");
+    let node = &cluster.nodes[0];
+    node.log().assert_has("cluster.memory_size=192MB");
+    let mut session = node.session("postgres");
+    // This block needs about 250 MB, which is within the limit of one statement.
+    let declarations = String::from_iter((0..1_900).map(|at| format!("v{at} int;")));
+    let block =
+        format!("do $$ declare {declarations} begin {} end $$", "v1899 := 1;".repeat(5_000));
+    assert_eq!(session.ask(&block), "ERROR: 53200: out of memory for the statement");
+    until(|| node.ask("select count(distinct n) from generate_series(1, 50000) n") == "50000");
+}

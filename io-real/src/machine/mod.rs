@@ -1,0 +1,6 @@
+//! The limits of the machine: memory and file descriptors. See `docs/decisions/1193-limits-of-the-machine.md`.
+//!
+//! The division of the memory among the caches is in `config::budgets`.
+
+pub mod descriptors;
+pub mod memory;

@@ -8,7 +8,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # A node drains for at most 30 s.
+  # A node drains for at most 30 s, plus cluster.drain_notice_sec and cluster.drain_pool_sec.
   stop_grace_period: 45s
 
 services:

@@ -77,6 +77,7 @@ test|has openssl|openssl|checks the certificates of nodes
 test|has chromium|chromium|shows the web console to its tests
 test|has npm|npm|installs Playwright and axe-core, which drive that browser
 test|has curl|curl|calls the HTTP API
+test|has /usr/sbin/haproxy|haproxy|the load balancer in the test of planned restarts
 test|has jq|jq|reads JSON in the commands of the guides
 test|has_module grpc|python3-grpcio|a client of the API
 test|has_module google.protobuf|python3-protobuf|a client of the API

@@ -117,6 +117,7 @@ stage_fuzz() {
 
 stage_clients() {
     step clients/api/run.py hostile floods manager limits
+    step clients/balancer/run.sh
     step clients/console/run.sh suite
     step clients/monitoring/run.py statistics logs traces rotel secrets promtool exporter overrides lineage
     step clients/replication/subscribe.py

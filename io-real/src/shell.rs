@@ -66,7 +66,9 @@ pub struct Ports<L> {
 pub struct Setting {
     /// Where secrets are stored.
     pub security: Security,
-    /// How long a drain may take before the node is stopped anyway.
+    /// How long a node that must stop serves new clients although it is not ready. Load balancers notice that meanwhile.
+    pub drain_notice: Duration,
+    /// How long the drain after that may take before the node is stopped anyway.
     pub drain_timeout: Duration,
     /// Becomes true when the node must drain and stop.
     pub stop: watch::Receiver<bool>,
@@ -120,6 +122,7 @@ where
         Rc::new(Driver::new(cell.linked(setting.cells.mailboxes.clone()), metrics.clone()));
     let node_handle: Rc<dyn NodeHandle> = Rc::clone(&driver) as Rc<dyn NodeHandle>;
     let (ended, end) = watch::channel(false);
+    let (ready, draining) = give_notice(&*node_handle, setting.stop, setting.drain_notice);
 
     if let Some(Mirrors { data, .. }) = &setting.mirrors {
         let audit = setting.security.audit.clone();
@@ -138,19 +141,17 @@ where
         tokio::task::spawn_local(receive_frames(Rc::clone(&node_handle), inbound.frames));
     }
     if let Some(listener) = ports.http {
-        let serving = node_handle.serving();
         let strangers = setting.admission.strangers.clone();
         tokio::spawn(http::serve(
             listener,
             strangers,
             metrics.registry(),
-            serving,
+            ready.clone(),
             until(end.clone()),
         ));
     }
     let api = ports.api.map(|(listener, settings, runtime)| {
-        let states = [node_handle.serving(), setting.stop.clone()];
-
+        let states = [ready, draining.clone()];
         let (gateway, errands) =
             Gateway::new(settings, setting.admission.clone(), metrics.registry(), history, states);
         (
@@ -159,14 +160,14 @@ where
         )
     });
     if let Some(mirrors) = setting.mirrors {
-        tokio::task::spawn_local(mirror(mirrors, Rc::clone(&driver), setting.stop.clone()));
+        tokio::task::spawn_local(mirror(mirrors, Rc::clone(&driver), draining.clone()));
     }
     let cells = std::mem::take(&mut setting.cells.entrances);
-    let stop = setting.stop.clone();
+    let stop = draining.clone();
     let clients = pgwire::serve(ports.sql, Rc::clone(&node_handle), setting.admission, cells, stop);
     tokio::task::spawn_local(clients);
     tokio::task::spawn_local(announce(node_handle.serving(), on_serving));
-    let drained = drain(node_handle, setting.stop, setting.drain_timeout);
+    let drained = drain(node_handle, draining, setting.drain_timeout);
     let reason = driver.drive(parts.boot, completed, setting.cells.failure_or(drained)).await;
     // This fails only if no listener is left to stop.
     let _ = ended.send(true);
@@ -234,6 +235,38 @@ async fn announce(mut serving: watch::Receiver<bool>, on_serving: impl Fn()) {
     }
 }
 
+/// Returns the readiness that health checks get, and a flag for the beginning of the drain. Once `stop` is true, the node is not
+/// ready. The drain begins `notice` later.
+fn give_notice(
+    node_handle: &dyn NodeHandle,
+    stop: watch::Receiver<bool>,
+    notice: Duration,
+) -> (watch::Receiver<bool>, watch::Receiver<bool>) {
+    let (set_ready, ready) = watch::channel(false);
+    let (set_draining, draining) = watch::channel(false);
+    let mut serving = node_handle.serving();
+    tokio::task::spawn_local(async move {
+        let follow = async {
+            while serving.changed().await.is_ok() {
+                set_ready.send_replace(*serving.borrow_and_update());
+            }
+        };
+        tokio::select! {
+            () = follow => {}
+            () = until(stop) => {}
+        }
+        set_ready.send_replace(false);
+        if !notice.is_zero() {
+            tracing::info!(
+                "stopping: the node is not ready, and serves new clients for {notice:?}"
+            );
+            tokio::time::sleep(notice).await;
+        }
+        set_draining.send_replace(true);
+    });
+    (ready, draining)
+}
+
 /// Asks the node to drain once `stop` is true. Returns an error if it has not halted after `timeout`.
 async fn drain(
     node_handle: Rc<dyn NodeHandle>,
@@ -241,7 +274,7 @@ async fn drain(
     timeout: Duration,
 ) -> HaltReason {
     until(stop).await;
-    tracing::info!("draining: new clients are refused, running statements are finished");
+    tracing::info!("draining: new clients are refused, open transactions may finish");
     let draining = async {
         let answer =
             call(&*node_handle, Drain, |progress| tracing::info!("still draining: {progress}"))

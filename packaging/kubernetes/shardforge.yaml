@@ -64,7 +64,7 @@ spec:
       automountServiceAccountToken: false
       # The variables of services would begin with SHARDFORGE_, like those of the configuration.
       enableServiceLinks: false
-      # A node drains for at most 30 s.
+      # A node drains for at most 30 s, plus cluster.drain_notice_sec and cluster.drain_pool_sec.
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true

@@ -49,7 +49,7 @@ use shardforge_io_real::telemetry::traces::TraceExporter;
 
 /// How long `--single-node` listens at its peer address before it creates a cluster. Members connect twice in this time.
 const FOUNDING_WAIT: Duration = Duration::from_millis(1_200);
-/// Time limit for draining. Statements that still run then are aborted.
+/// Time limit for draining, without the configured waits. Statements that still run then are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The reserve on disk of a node of a demo. Its folder may be in memory.
@@ -287,7 +287,8 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
             audit: audit.clone(),
             ..Security::default()
         },
-        drain_timeout: DRAIN_TIMEOUT,
+        drain_notice: settings.drain_notice,
+        drain_timeout: settings.drain_pool_wait + DRAIN_TIMEOUT,
         stop: stopped,
         observer,
         is_founder: settings.peer_bind.is_some() && settings.node == Some(1),
@@ -453,6 +454,7 @@ fn core_config(
         tuning: settings.tuning.clone(),
         contains_panics: true,
         heap: Some(Arc::new(AllocatorMeter::new(memory))),
+        drain_pool_wait: settings.drain_pool_wait,
         ..limits::core_defaults(settings)
     }
 }

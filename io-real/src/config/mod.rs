@@ -75,6 +75,10 @@ pub struct Settings {
     pub log_memory_bytes: usize,
     /// Size of the unsent responses of the API. Connections without a login get at most as much.
     pub buffer_bytes: usize,
+    /// How long a node that must stop serves new clients although it is not ready.
+    pub drain_notice: Duration,
+    /// How long it then leaves the connections that are in use open.
+    pub drain_pool_wait: Duration,
     /// Size of RocksDB's block cache, shared by all shards.
     pub block_cache_bytes: usize,
     /// Size of the cache for frequently read rows, shared by all shards.
@@ -319,6 +323,8 @@ impl Reading<'_> {
                 .collect::<Result<_, _>>()?,
             log_memory_bytes: self.value("raft.log_memory_size")?,
             buffer_bytes: self.value("network.buffer_size")?,
+            drain_notice: self.seconds("cluster.drain_notice_sec")?,
+            drain_pool_wait: self.seconds("cluster.drain_pool_sec")?,
             block_cache_bytes: self.value("storage.block_cache_size")?,
             cells: self.cells()?,
             row_cache_bytes: self.value("storage.row_cache_size")?,

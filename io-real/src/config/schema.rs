@@ -77,6 +77,8 @@ pub const KEYS: &[Key] = &[
     key("cluster.zone", ANY, "", Change::AtRestart),
     key("cluster.dead_after_sec", Kind::Integer(2, 31_536_000), "300", Change::AtOnce),
     key("cluster.memory_size", Kind::Bytes(192 * MIB, TIB), "", Change::AtRestart),
+    key("cluster.drain_notice_sec", Kind::Integer(0, 3_600), "0", Change::AtRestart),
+    key("cluster.drain_pool_sec", Kind::Integer(0, 3_600), "0", Change::AtRestart),
     key("cluster.max_version", Kind::Integer(1, ClusterVersion::TEST.0 as i64), "", Change::AtRestart),
     key("network.peer_address", ANY, "", Change::AtRestart),
     key("network.peer_transport", Kind::Text(&["tcp", "grpc", "quic"]), "tcp", Change::AtRestart),

@@ -97,6 +97,7 @@ async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoi
     let setting = Setting {
         admission: Admission::default(),
         security: Security { entropy: |bytes| bytes.fill(7), ..Security::default() },
+        drain_notice: Duration::ZERO,
         drain_timeout: Duration::from_secs(5),
         stop,
         observer: Box::new(|_, _| ()),

@@ -3,6 +3,7 @@
 //! `SHARDFORGE_BIN` names the program. `SCALE` makes a test longer. CI skips the modules with the name `long`.
 
 mod api;
+mod drain;
 mod elastic;
 mod load;
 mod machine;

@@ -143,12 +143,10 @@ fn the_volatile_operand_of_case_is_evaluated_once() {
 fn planning_that_grows_faster_than_its_text_is_stopped() {
     let (mut world, client) = start();
     budget::take_peak_bytes();
-    assert_fails(
-        &mut world,
-        &client,
-        &format!("select {}", nested("row((@).*)", "row(1, 2)", 30)),
-        "54000",
-    );
+    let select = |around| format!("select {}", nested(around, "row(1, 2)", 30));
+    assert_eq!(world.query(&client, &select("row((@).*)")), "(1,2)\nSELECT 1\n");
+    // Each field gets a copy of the call.
+    assert_fails(&mut world, &client, &select("row((coalesce(@, null)).*)"), "54000");
     assert!(budget::take_peak_bytes() < limit::QUERY_MEMORY_MAX / 2);
 }
 
@@ -586,6 +584,30 @@ fn definitions_over_a_wide_table_pause_between_their_rows() {
         assert!(200_000 < work::total() - before, "{shown}: the work is not charged");
         assert!(world.longest_turn < 60_000, "{shown}: a turn of {} units", world.longest_turn);
     }
+}
+
+#[test]
+fn the_work_of_a_row_of_all_columns_is_linear() {
+    let (mut world, client) = start();
+    world.query(&client, &format!("create table wide ({})", repeated("c# int", ", ", 1_600)));
+    let all = format!("select 1 from wide where {}", repeated("row(wide.*) is null", " and ", 3));
+    assert_eq!(world.query(&client, &all), "SELECT 0\n");
+    let whole = format!("select 1 from wide where {}", repeated("wide is null", " and ", 200));
+    assert_fails(&mut world, &client, &whole, "54000");
+}
+
+#[test]
+fn too_many_privileges_are_refused_before_they_are_built() {
+    let (mut world, client) = start();
+    world.query(&client, &format!("create table wide ({})", repeated("c# int", ", ", 1_600)));
+    world.query(&client, &repeated("create role r#", "; ", 150));
+    let columns = repeated("c#", ", ", 1_600);
+    let grant = format!("grant all ({columns}) on wide to {}", repeated("r#", ", ", 150));
+    let replies = world.query(&client, &grant);
+    assert!(
+        replies.starts_with("ERROR 54000") && replies.contains("too many privileges"),
+        "{replies}"
+    );
 }
 
 #[test]

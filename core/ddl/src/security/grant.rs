@@ -7,6 +7,7 @@ use crate::routine::function;
 use crate::security::authorizer;
 use shardforge_base::auth::privilege::{self, AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::limit;
 use shardforge_parser::ast::{
     GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName, TypeReference,
 };
@@ -20,6 +21,9 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;
 use shardforge_value::functions::{FunctionDef, candidates};
+
+/// The least size of one stored privilege. All those of an object share a row of the catalog.
+const ITEM_BYTES: usize = 36;
 
 /// Locks the protection of an object and changes it.
 pub(crate) async fn edit(
@@ -192,7 +196,12 @@ pub(crate) async fn change(
     let columns: usize = change.rights.iter().map(|(_, columns)| columns.len()).sum();
     for object in objects(change, context, &catalog)? {
         let wanted = wanted(change, &object, &catalog)?;
-        context.tick(columns + wanted.len() * grantees.len()).await;
+        let item_count = wanted.len() * grantees.len();
+        if change.is_grant && limit::ROW_BYTES_MAX < item_count * ITEM_BYTES {
+            let message = format!("too many privileges on {} \"{}\"", object.word, object.name);
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        context.tick(columns + item_count).await;
         edit(object.of, context, |access_control| {
             change_lists(change, &grantees, &object, access_control, context, &catalog)
         })
@@ -246,20 +255,14 @@ pub(crate) fn change_lists(
                 ),
             );
         }
-        for grantee in grantees {
-            apply(
-                change,
-                object,
-                access_control,
-                column,
-                AclItem {
-                    grantee: object.stored(*grantee),
-                    grantor,
-                    rights: permitted,
-                    options: if change.option { permitted } else { 0 },
-                },
-            );
-        }
+        let options = if change.option { permitted } else { 0 };
+        let item = |grantee: &u32| AclItem {
+            grantee: object.stored(*grantee),
+            grantor,
+            rights: permitted,
+            options,
+        };
+        apply(change, object, access_control, column, &Vec::from_iter(grantees.iter().map(item)));
     }
 
     // Privileges that have lost their grant option are removed, which needs CASCADE.
@@ -377,27 +380,27 @@ fn normalize(object: &Secured, access_control: &mut AccessControl) {
     }
 }
 
-/// REVOKE on a table applies to its columns too.
+/// Adds or removes the items of one column. REVOKE on a table applies to its columns too.
 fn apply(
     change: &PrivilegeChange,
     object: &Secured,
     access_control: &mut AccessControl,
     column: i16,
-    item: AclItem,
+    items: &[AclItem],
 ) {
     let mut columns = BTreeSet::from([column]);
     if column == 0 && !change.is_grant {
         columns.extend(access_control.lists.keys().copied());
     }
+    let by_roles =
+        BTreeMap::from_iter(items.iter().map(|item| ((item.grantee, item.grantor), item)));
     for affected_column in columns {
         let mut list = object.list(Some(access_control), affected_column);
         if change.is_grant {
-            list.extend((affected_column == column).then_some(item));
-        } else if affected_column == column || column == 0 {
-            for old in list
-                .iter_mut()
-                .filter(|old| (old.grantee, old.grantor) == (item.grantee, item.grantor))
-            {
+            list.extend(items);
+        } else {
+            for old in &mut list {
+                let Some(item) = by_roles.get(&(old.grantee, old.grantor)) else { continue };
                 old.options &= !item.rights;
                 old.rights &= !item.rights | item.options;
             }

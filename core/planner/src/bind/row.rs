@@ -19,6 +19,7 @@ use crate::catalog::authorize::Operation;
 use crate::catalog::objects::TypeRules;
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::auth::privilege;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, Name, SelectItem};
 use shardforge_value::datum::Datum;
@@ -27,6 +28,8 @@ use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 
+/// The steps for one column of a whole row. Its names and its type are copied.
+const COLUMN_STEPS: usize = 16;
 /// Begins a name that is the position of a field. No text can contain such a name.
 const POSITIONAL: char = '\0';
 
@@ -116,11 +119,14 @@ impl Binder<'_> {
 
     /// Binds `ROW(…)`.
     pub(super) fn row(&mut self, items: &[ast::Expr], position: u32) -> Result<Typed, SqlError> {
-        let values = self
-            .with_fields(items)?
-            .iter()
-            .map(|item| self.expr(item))
-            .collect::<Result<Vec<_>, _>>()?;
+        let mut values = Vec::new();
+        for item in items {
+            if item.is_all_fields() && !self.is_scalar_function(item) {
+                values.extend(self.fields_of(item, false)?.into_iter().map(|(_, value)| value));
+            } else {
+                values.push(self.expr(item)?);
+            }
+        }
         let ty = unnamed(values.iter().map(|value| &value.ty));
         let collation = of_fields(values.iter().map(|value| value.collation.clone()));
         let items = values.into_iter().map(|value| value.expr).collect();
@@ -218,6 +224,7 @@ impl Binder<'_> {
         let depth = self.levels.iter().rposition(|level| level.scope.has_table(schema, name))?;
         let mut columns: Vec<_> =
             self.levels[depth].scope.entries_of(schema, name).cloned().collect();
+        budget::steps(COLUMN_STEPS * columns.len());
         let first = columns.first()?.clone();
         columns.retain(|column| column.index < ScopeColumn::NOWHERE);
         // The name of a function in FROM refers to its value.

@@ -308,7 +308,11 @@ impl Binder<'_> {
         let scan = self.table_of_view(table, None);
         self.is_statement = is_statement;
         let width = scan?.width();
-        self.level().scope.columns.iter_mut().for_each(|column| column.table_oid = 0);
+        // The whole row keeps the type of the table, so it follows later changes of the columns.
+        for column in &mut self.level().scope.columns {
+            column.table_oid = 0;
+            column.row_oid = table.oid;
+        }
         Ok(Some(LogicalPlan::Values { rows: vec![(0..width).map(Expr::Param).collect()], width }))
     }
 }

@@ -123,7 +123,7 @@ pub fn view_query(
     // Store the text with its resolved names and the positions of its tables.
     let Mentions { tables, columns, fields: mut uses, keyed } =
         take(&mut binder.views.mentions).unwrap_or_default();
-    let (mentions, mut tables): (Vec<_>, Vec<_>) = tables.into_values().unzip();
+    let (mentions, tables): (Vec<_>, Vec<_>) = tables.into_values().unzip();
     let mut query = StoredSql::from(text);
     binder.resolver.finish(&mut query);
     let ends = shardforge_parser::table_ends(text, &mentions)?.into_iter().enumerate();
@@ -147,11 +147,6 @@ pub fn view_query(
         {
             uses.insert(ViewUse { oid, column: Some(column.id) });
         }
-    }
-
-    // All policies of a table share one row of the catalog. So a policy keeps only the names that it uses.
-    if is_policy && let Some(ViewTable { oid, columns, .. }) = tables.first_mut() {
-        columns.retain(|(id, _)| uses.contains(&ViewUse { oid: *oid, column: Some(*id) }));
     }
     Ok(ViewQuery { query, tables, fields, uses: uses.into_iter().collect() })
 }

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use super::items::{Definition, Item, ItemNames};
 use super::rows;
 use shardforge_base::auth::audit::{AuditRecord, field};
@@ -31,10 +33,15 @@ impl Difference {
         }
         let mut objects = BTreeMap::<_, [Option<Definition>; 2]>::new();
         for ((table, key), rows) in rows.into_iter().filter(|(_, [old, new])| old != new) {
-            pause_if_spent().await;
-            let [old, new] = rows.map(|row| Definition::decode(table, &row?));
-            let mut old = old.transpose().map_err(rows::corrupted)?;
-            let new = new.transpose().map_err(rows::corrupted)?;
+            let decode = async |row: Option<Bytes>| {
+                pause_if_spent().await;
+                row.and_then(|row| Definition::decode(table, &row))
+                    .transpose()
+                    .map_err(rows::corrupted)
+            };
+            let [old, new] = rows;
+            let mut old = decode(old).await?;
+            let new = decode(new).await?;
             // A built-in schema has no row before its first change.
             if let (None, Some(Definition::Schema(schema))) = (&old, &new) {
                 let known = before.schema(schema.database, &schema.name);

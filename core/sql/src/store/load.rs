@@ -2,6 +2,8 @@
 //!
 //! The leader of the system shard returns the keys that have changed. If it cannot, all rows are read and compared.
 
+use futures_util::future::join_all;
+
 use super::rows;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::work;
@@ -48,13 +50,16 @@ async fn changes(
     };
     let uncommitted = uncommitted_changes.keys().cloned().collect();
     let mut changes = uncommitted_changes;
-    for (at, span) in spans {
-        let start = (at, span.start.clone());
-        let end = (at, span.end.clone());
-        let old = source.rows.after(|id| *id < start).take_while(|(id, _)| *id < end);
-        changes.extend(old.map(|(id, _)| (id.clone(), None)));
-        let new = rows::rows_in(txn, TABLES[at], span).await?;
-        changes.extend(new.into_iter().map(|found| ((at, found.key), Some(found.row))));
+    // The leader may be far away, so several reads share the time of a round trip.
+    for wave in spans.chunks(TABLES.len()) {
+        let reads = wave.iter().map(|(at, span)| rows::rows_in(txn, TABLES[*at], span.clone()));
+        for ((at, span), new) in wave.iter().zip(join_all(reads).await) {
+            let start = (*at, span.start.clone());
+            let end = (*at, span.end.clone());
+            let old = source.rows.after(|id| *id < start).take_while(|(id, _)| *id < end);
+            changes.extend(old.map(|(id, _)| (id.clone(), None)));
+            changes.extend(new?.into_iter().map(|found| ((*at, found.key), Some(found.row))));
+        }
     }
     work::charge(work::ROW * changes.len() as u64);
     work::charge_bytes(changes.values().flatten().map(|row| row.len()).sum());

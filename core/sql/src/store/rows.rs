@@ -178,6 +178,7 @@ pub async fn replace<D: Descriptor>(
     new: &D,
 ) -> Result<(), TxnError> {
     let was = Some((old.value.encode(), old.seen));
+    pause_if_spent().await;
     edit(txn, D::TABLE, old.value.key(), was, Some(new.encode())).await
 }
 

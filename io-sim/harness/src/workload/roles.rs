@@ -28,12 +28,16 @@ pub fn schema() -> Vec<String> {
          CREATE VIEW viewer AS SELECT current_user AS runner;
          CREATE FUNCTION caller() RETURNS name LANGUAGE plpgsql AS 'BEGIN RETURN current_user; END';
          ALTER TABLE diary OWNER TO tenant0; ALTER VIEW viewer OWNER TO tenant0; ALTER FUNCTION caller() OWNER TO tenant1",
+        "CREATE VIEW lender AS SELECT 1; ALTER VIEW lender OWNER TO tenant0;
+         CREATE FUNCTION borrower() RETURNS name LANGUAGE plpgsql AS 'BEGIN RETURN current_user; END';
+         ALTER FUNCTION borrower() OWNER TO tenant1",
     ].map(str::to_owned).into()
 }
 
 /// Draws a transaction of a superuser. It runs a tenant's code, or gives that code to the other tenant.
 ///
 /// The code must run as a tenant if and only if the transaction is confined. Both kinds of transaction share their plans.
+/// A confined statement that runs as one tenant must lend no role to the code of the other one.
 pub fn run_code_of_tenants(rng: &mut Rng) -> Vec<String> {
     let number = rng.below(2);
     let (object, code) = match rng.below(3) {
@@ -48,6 +52,13 @@ pub fn run_code_of_tenants(rng: &mut Rng) -> Vec<String> {
         return vec![format!("ALTER {object} OWNER TO tenant{number}")];
     }
     let is_confined = rng.chance(0.6);
+    if rng.chance(0.2) {
+        return vec![
+            format!("SET LOCAL shardforge.confine_code = {is_confined}"),
+            "SELECT borrower() FROM lender \\gset".to_owned(),
+            format!("SELECT ':o' WHERE (':o' = '') <> {is_confined}"),
+        ];
+    }
     vec![
         format!("SET LOCAL shardforge.confine_code = {is_confined}"),
         format!("{code} \\gset"),

@@ -13,8 +13,8 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
-stages=(setup fmt clippy docs build tests nodes conformance protocols pages instructions campaign fuzz)
-long_stages=(clients guides simulators bugs coverage release dependencies)
+stages=(setup fmt clippy build tests nodes conformance protocols pages instructions campaign fuzz)
+long_stages=(docs clients guides simulators bugs coverage release dependencies)
 all_stages=("${stages[@]}" "${long_stages[@]}")
 # The tests of real nodes mostly wait. In a run of all stages, these use the idle processor. Their results do not depend on time.
 background=(instructions campaign fuzz)
@@ -36,7 +36,7 @@ about() {
         setup) echo "install the system packages that the tests need, and compile RocksDB" ;;
         fmt) echo "cargo fmt --check" ;;
         clippy) echo "clippy for all crates, warnings are errors" ;;
-        docs) echo "cargo doc, warnings are errors" ;;
+        docs) echo "long: cargo doc, warnings are errors" ;;
         build) echo "build the server, the simulator and all tests; the later stages need it" ;;
         tests) echo "cargo test" ;;
         nodes) echo "real nodes: recovery, backups, security, changes of the cluster" ;;

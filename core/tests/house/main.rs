@@ -7,6 +7,7 @@ mod cycles;
 mod limits;
 mod names;
 mod paths;
+mod untested;
 mod unused;
 mod variables;
 mod words;

@@ -53,6 +53,8 @@ pub enum Event {
     Ended,
     /// The socket took some unsent bytes. The value is the number that is left.
     Drained(usize),
+    /// The unsent bytes have grown beyond [`UNSENT_BYTES_MAX`], and the socket takes none.
+    Backlogged,
     /// The state of the login has changed.
     LoginChanged,
     /// The session has ended. Call [`Connection::finish`].
@@ -72,6 +74,8 @@ pub struct Connection {
     /// driver writes once for several turns.
     full: Cell<bool>,
     broken: Cell<bool>,
+    /// The number of unsent bytes at the last poll that has sent none.
+    backlog_bytes: Cell<usize>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -87,6 +91,7 @@ impl Connection {
             finished: Cell::new(false),
             full: Cell::new(false),
             broken: Cell::new(false),
+            backlog_bytes: Cell::new(0),
             waker: RefCell::new(None),
         }
     }
@@ -130,6 +135,12 @@ impl Connection {
             self.broken.set(true);
         }
         self.broken.get()
+    }
+
+    /// Drops the unsent bytes. The connection is broken afterwards.
+    pub fn abandon(&self) {
+        self.unsent.take();
+        self.broken.set(true);
     }
 
     /// Number of unsent bytes.
@@ -208,6 +219,9 @@ impl Connection {
         }
         if self.closing.get() {
             return Poll::Ready(Event::Closed);
+        }
+        if self.backlog_bytes.replace(self.unsent_bytes()) < self.unsent_bytes() && held {
+            return Poll::Ready(Event::Backlogged);
         }
         if !reading || held || self.finished.get() {
             return Poll::Pending;
@@ -325,6 +339,7 @@ mod tests {
         assert_eq!(connection.flush(), 4);
         assert!(client.write_all(b"more").await.is_ok());
         let mut buffer = BytesMut::new();
+        assert_eq!(connection.event(&mut buffer, true).await, Event::Backlogged);
         {
             let mut event = std::pin::pin!(connection.event(&mut buffer, true));
             let polled = event.as_mut().poll(&mut Context::from_waker(Waker::noop()));

@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub use super::admission::Admission;
 use super::admission::Negotiated;
-use super::connection::{Connection, Event, Login};
+use super::connection::{Connection, Event, Login, UNSENT_BYTES_MAX};
 use super::scram::{Scram, Step};
 use crate::config::is_loopback;
 use crate::driver::NodeHandle;
@@ -289,7 +289,7 @@ impl Client {
             }
             // Wait for more bytes, or for the next decision of the session.
             match self.connection.event(&mut self.buffer, !undecided).await {
-                Event::Read | Event::LoginChanged | Event::Drained(_) => {}
+                Event::Read | Event::LoginChanged | Event::Drained(_) | Event::Backlogged => {}
                 Event::Finished | Event::Ended | Event::Closed => return false,
             }
         }
@@ -360,6 +360,9 @@ impl Client {
     async fn converse(&mut self) {
         loop {
             self.take_requests().await;
+            if let Err(error) = self.check_buffers() {
+                return self.drop_buffers(error);
+            }
             let held = self.buffer.len();
             match self.next_event().await {
                 Event::Read => {
@@ -372,10 +375,26 @@ impl Client {
                     self.request(ClientRequest::Terminate);
                 }
                 Event::Drained(unsent_bytes) => self.drained(unsent_bytes),
-                Event::LoginChanged => {}
+                Event::LoginChanged | Event::Backlogged => {}
                 Event::Ended | Event::Closed => return,
             }
         }
+    }
+
+    /// As for a statement, large buffers can hold only as much as a node that is short of memory still has free.
+    fn check_buffers(&self) -> Result<(), SqlError> {
+        let bytes = self.buffer.len() + self.connection.unsent_bytes();
+        if bytes <= 2 * UNSENT_BYTES_MAX { Ok(()) } else { self.admission.check_memory(bytes) }
+    }
+
+    /// Frees both buffers before the connection ends. The client gets the error unless a reply is cut off.
+    fn drop_buffers(&mut self, error: SqlError) {
+        self.buffer = BytesMut::new();
+        self.has_refused = true;
+        if UNSENT_BYTES_MAX < self.connection.unsent_bytes() {
+            self.connection.abandon();
+        }
+        self.refuse(error);
     }
 
     /// Passes all received requests to the session.

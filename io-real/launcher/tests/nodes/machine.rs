@@ -79,3 +79,25 @@ fn a_node_that_is_short_of_memory_refuses_large_statements_and_recovers() {
     assert_eq!(session.ask(&block), "ERROR: 53200: out of memory for the statement");
     until(|| node.ask("select count(distinct n) from generate_series(1, 50000) n") == "50000");
 }
+
+#[test]
+fn unread_replies_and_unfinished_messages_end_before_the_memory_does() {
+    let unread = b"select x, x, x from repeat('x', 4000000) x\0".to_vec();
+    for (body, declared_bytes) in [(&unread, unread.len()), (&vec![b' '; 12 << 20], 13 << 20)] {
+        let cluster = insecure(1, "cluster.memory_size = '192MB'");
+        let node = &cluster.nodes[0];
+        let mut streams = Vec::new();
+        until(|| {
+            let mut stream = connect(&node.sql).unwrap();
+            if Session::log_in(stream.try_clone().unwrap(), "postgres", "postgres").is_ok() {
+                let length = u32::try_from(declared_bytes + 4).unwrap().to_be_bytes();
+                // The node may end the connection meanwhile.
+                let _ = stream.write_all(&[&b"Q"[..], &length, body].concat());
+                streams.push(stream);
+            }
+            // The largest statements fail first, so some more connections can be needed.
+            streams.len() == 60
+        });
+        until(|| node.ask("select 1") == "1");
+    }
+}

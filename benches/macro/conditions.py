@@ -5,8 +5,8 @@
 
 Two clients at each node insert pairs of rows. Each read must see all pairs that were acknowledged before it began, at any
 node, and no half of a pair. A line shows the commits, the longest pause of a node, the errors, the
-elections and the planned handovers before the kill, and the time from the kill until both survivors have committed.
-It fails after an anomaly, an election or an error before the kill. It needs what wan.py needs, a C compiler, and for
+new terms and the attempted handovers before the kill, and the time from the kill until both survivors have committed.
+It fails after an anomaly, a new term or an error before the kill. It needs what wan.py needs, a C compiler, and for
 `tenth-core` and `512-mb` the right to create control groups.
 """
 
@@ -222,9 +222,9 @@ def measure(stack, condition, seconds):
     load.stop()
     stored = set(map(int, cluster.client(survivors[0], "psql", "-Atc", "select id from steps").split()))
     load.anomalies += [f"step {key} is lost" for key in load.acknowledged - stored] + [f"row {key} is alone" for key in stored if key ^ 1 not in stored]
-    figures = {"commits": sum(len(each) - 2 for each in times), "pause_s": round(pause, 2), "errors": errors, "elections": max(0, terms - handovers)}
+    figures = {"commits": sum(len(each) - 2 for each in times), "pause_s": round(pause, 2), "errors": errors, "new_terms": terms}
     figures |= {"handovers": handovers, "failover_s": round(failover, 2), "anomalies": load.anomalies[:3]}
-    return figures, not (errors or figures["elections"] or load.anomalies)
+    return figures, not (errors or terms or load.anomalies)
 
 
 def main():

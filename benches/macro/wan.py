@@ -12,6 +12,7 @@ import argparse
 import collections
 import contextlib
 import fcntl
+import heapq
 import json
 import multiprocessing
 import os
@@ -35,24 +36,28 @@ PORTS = {"grpc": (7001, 5001), "quic": (7002, 5002)}
 SETTINGS = "sharding.leaders_follow_clients = false\n"
 
 
-def relay(devices, delay, loss, cut):
-    """Passes each packet to the device of its destination after `delay` seconds, unless it is lost or between the hosts in `cut`."""
-    waiting, rng = collections.deque(), random.Random(1)
+def relay(devices, delay, loss, cut, hold):
+    """Passes each packet to the device of its destination after `delay` seconds, unless it is lost or between the hosts in `cut`.
+
+    `hold` returns the further seconds that a packet takes, or None to drop it.
+    """
+    waiting, rng = [], random.Random(1)
     while True:
         timeout = max(0, waiting[0][0] - time.monotonic()) if waiting else None
         for device in select.select(list(devices.values()), [], [], timeout)[0]:
             packet = os.read(device, 2048)
             if packet[0] >> 4 == 4 and packet[19] in devices and loss.value <= rng.random() and {packet[15], packet[19]} != set(cut):
-                waiting.append((time.monotonic() + delay, packet))
+                if (held := hold(packet)) is not None:
+                    heapq.heappush(waiting, (time.monotonic() + delay + held, packet))
         while waiting and waiting[0][0] <= time.monotonic():
-            packet = waiting.popleft()[1]
+            packet = heapq.heappop(waiting)[1]
             os.write(devices[packet[19]], packet)
 
 
 class Network:
     """Three hosts with the addresses 10.9.0.1 to 10.9.0.3. Their processes end with `stack`."""
 
-    def __init__(self, stack, delay):
+    def __init__(self, stack, delay, hold=lambda packet: 0):
         self.stack, self.holders, self.loss, devices = stack, {}, multiprocessing.RawValue("d", 0), {}
         self.cut = multiprocessing.RawArray("i", 2)
         for host in HOSTS:
@@ -62,7 +67,7 @@ class Network:
             fcntl.ioctl(devices[host], TUNSETIFF, struct.pack("16sH22x", b"wan", IFF_TUN | IFF_NO_PI))
             command("link", "set", "wan", "netns", pid, program="ip")
             self.run(host, "ip", "-batch", "-", input=f"link set lo up\nlink set wan up txqueuelen 10000\naddr add 10.9.0.{host}/24 dev wan\n")
-        process = multiprocessing.get_context("fork").Process(target=relay, args=(devices, delay, self.loss, self.cut))
+        process = multiprocessing.get_context("fork").Process(target=relay, args=(devices, delay, self.loss, self.cut, hold))
         process.start()
         stack.callback(process.kill)
 
@@ -80,21 +85,21 @@ class Network:
 
 
 class Cluster:
-    """Three nodes with TLS. `wrapper` returns a command that runs the node of a host."""
+    """Three nodes with TLS. `wrapper` returns a command that runs the node of a host, and `name` its name for the others."""
 
-    def __init__(self, network, transport, settings=SETTINGS, wrapper=lambda host: []):
+    def __init__(self, network, transport, settings=SETTINGS, wrapper=lambda host: [], name="10.9.0.{}".format):
         settings += f'network.api_address = "off"\nnetwork.peer_transport = "{transport}"\n'
         self.nodes = nodes = network.stack.enter_context(prepared(3, settings))
         self.network, self.folder, self.transport = network, nodes[0].data.parent, transport
         (port, self.port), certs = PORTS.get(transport, (7000, 5000)), self.folder / "certs"
-        peers = [f"10.9.0.{host}:{port}" for host in HOSTS]
+        peers = [f"{name(host)}:{port}" for host in HOSTS]
         command("cert", "init", "--certs", certs)
         for host, peer, node in zip(HOSTS, peers, nodes):
-            command("cert", "node", host, f"10.9.0.{host}", "--certs", certs)
+            command("cert", "node", host, *{name(host), f"10.9.0.{host}"}, "--certs", certs)
             node.flags = ["--node-id", host, "--certs", certs, "--join", ",".join(peers)]
             node.start(wrapper=network.inside(host) + wrapper(host), peer=peer, sql=f"127.0.0.1:{self.port}")
-        self.operate = lambda *arguments: network.run(1, BIN, *arguments, "--peer-addr", peers[0], "--certs", certs)
-        self.operate("init")
+        self.operate = lambda *arguments, at=1, code=0: network.run(at, BIN, *arguments, "--peer-addr", f"10.9.0.{at}:{port}", "--certs", certs, code=code)
+        self.operate("init", "--timeout", "300s")
         until(lambda: self.logged("shardforge ready") == 3)
         until(lambda: transport != "quic" or 6 <= self.logged('transport="quic"'))
         self.password = (self.folder / "n1/cluster/security/postgres.password").read_text().strip()

@@ -1,14 +1,53 @@
 //! [`Network`] over TCP.
 
 use rustix::net::sockopt;
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::ports::{ByteStream, Listener, Network};
 use crate::security::tls::Tls;
+
+/// After this time without an answer of the resolver, a connection uses the last one.
+const LOOKUP_WAIT: Duration = Duration::from_millis(500);
+const NAMES_MAX: usize = 1_024;
+
+/// The last answer of the resolver for each name.
+static LAST_ADDRESSES: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
+
+async fn lookup(name: String) -> io::Result<Vec<SocketAddr>> {
+    Ok(tokio::net::lookup_host(name).await?.collect())
+}
+
+/// Returns the addresses of a name with a port. A lookup goes on after its caller has given up, so a later call has its result.
+async fn resolve<F>(name: String, lookup: fn(String) -> F) -> io::Result<Vec<SocketAddr>>
+where
+    F: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
+{
+    if let Ok(address) = name.parse() {
+        return Ok(vec![address]);
+    }
+    let all = || LAST_ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+    let last = all().get(&name).cloned();
+    let answer = tokio::spawn(async move {
+        let addresses = lookup(name.clone()).await?;
+        let mut all = all();
+        if NAMES_MAX <= all.len() {
+            all.pop_first();
+        }
+        all.insert(name, addresses.clone());
+        Ok(addresses)
+    });
+    let Some(last) = last else { return answer.await? };
+    match tokio::time::timeout(LOOKUP_WAIT, answer).await {
+        Ok(answered) => answered?,
+        Err(_) => Ok(last),
+    }
+}
 
 /// The operating system's TCP sockets.
 #[derive(Clone, Default)]
@@ -23,7 +62,7 @@ impl Network for Tcp {
     }
 
     async fn connect(&self, address: String) -> io::Result<TcpStream> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = TcpStream::connect(&resolve(address, lookup).await?[..]).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
@@ -74,4 +113,27 @@ pub fn keep_alive(listener: &TcpListener, idle: Duration) -> io::Result<()> {
         sockopt::set_tcp_keepintvl(listener, idle)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn slow_lookup(_: String) -> io::Result<Vec<SocketAddr>> {
+        tokio::time::sleep(2 * LOOKUP_WAIT).await;
+        Ok(vec![SocketAddr::from(([127, 0, 0, 9], 1))])
+    }
+
+    async fn silent_lookup(_: String) -> io::Result<Vec<SocketAddr>> {
+        std::future::pending().await
+    }
+
+    #[tokio::test]
+    async fn a_late_answer_of_the_resolver_serves_the_next_connection() {
+        let name = || "slow.example:1".to_owned();
+        assert!(tokio::time::timeout(Duration::ZERO, resolve(name(), slow_lookup)).await.is_err());
+        tokio::time::sleep(3 * LOOKUP_WAIT).await;
+        let addresses = resolve(name(), silent_lookup).await.unwrap();
+        assert_eq!(addresses[0].to_string(), "127.0.0.9:1");
+    }
 }

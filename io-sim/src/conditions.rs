@@ -72,7 +72,7 @@ impl LinkCondition {
 }
 
 impl Conditions {
-    /// Draws conditions under which a majority is connected in both directions. At most one node has no such link to it.
+    /// Draws conditions under which a majority is connected in both directions. At most one node has no such link at all.
     pub fn draw(seed: u64, nodes: &[NodeId]) -> Self {
         let rng = &mut Rng::stream(seed, "lasting conditions");
         let mut conditions = Self::uniform(nodes, LinkCondition::default(), Default::default());
@@ -135,8 +135,8 @@ impl Conditions {
         let (majority, minority) = nodes.split_at(nodes.len() / 2 + 1);
         for (at, node) in minority.iter().enumerate() {
             let kept = (0 < at || rng.chance(0.7)).then(|| one_of(rng, majority));
-            for other in majority.iter().chain(&minority[..at]) {
-                if Some(*other) != kept && rng.chance(0.8) {
+            for other in nodes.iter().filter(|other| *other != node && Some(**other) != kept) {
+                if kept.is_none() || rng.chance(0.7) {
                     let [outward, inward] = [(*node, *other), (*other, *node)];
                     for direction in one_of(rng, &[[outward; 2], [inward; 2], [outward, inward]]) {
                         self.links.entry(direction).or_default().is_cut = true;
@@ -144,6 +144,13 @@ impl Conditions {
                 }
             }
         }
+    }
+
+    /// Returns the same conditions without the cuts.
+    pub fn uncut(&self) -> Self {
+        let mut uncut = self.clone();
+        uncut.links.values_mut().for_each(|link| link.is_cut = false);
+        uncut
     }
 
     /// Whether a node has a link that works in both directions.

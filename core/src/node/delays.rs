@@ -17,13 +17,13 @@ use std::time::Duration;
 use super::boot::meta;
 use super::effect::{Counted, Effect, MeasuredDelay};
 use super::identity::KEY_PROMISE;
-use super::links::{self, Route};
+use super::links::{self, PeerRoute};
 use super::shared::Shared;
 use shardforge_base::id::NodeId;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::raft::{GroupConfig, RaftTiming};
-use shardforge_kv::recovery::health::{Connection, HealthReport};
+use shardforge_kv::recovery::health::{Connection, HealthChecker, HealthReport};
 use shardforge_kv::storage::log::NODE;
 
 /// The request round is a multiple of this. So the timeouts of a fast cluster are those of the knobs.
@@ -51,23 +51,27 @@ impl Delays {
 pub(super) fn adapt(shared: &Rc<Shared>) {
     end_period(shared);
     let round_trips = links::choose_routes(shared);
+    let weight = |route| if route == PeerRoute::Missing { 2 } else { 1 };
+    let cut_links = links::lasting_cuts(shared).into_iter().map(weight).sum();
     let mut health = shared.recovery.health.borrow_mut();
-    let sync_of = |peer| health.peer(peer).map_or(Duration::ZERO, |report| report.sync_delay);
-    let mut rounds: BTreeMap<NodeId, Duration> = round_trips
-        .iter()
-        .map(|(peer, round_trip)| (*peer, *round_trip + sync_of(*peer)))
-        .collect();
-    rounds.insert(shared.me(), health.sync_delay.expected());
-    let quorum_round = quorum_round(shared, &rounds).min(knob::round_max());
+    let rounds = with_syncs(shared, &health, round_trips.clone());
+    let quorum_round = time_for_quorum(shared, &rounds);
+
+    // Leaders follow the distance alone. The losses of equal links differ by chance, and would move them again and again.
+    let mut distances = round_trips.clone();
+    for (id, round_trip) in &mut distances {
+        let distance = shared.membership.borrow().peers[id].link.distance();
+        *round_trip = distance.unwrap_or(*round_trip);
+    }
     health.connection = Connection {
-        quorum_round,
-        cut_links: cut_links(shared),
+        quorum_round: time_for_quorum(shared, &with_syncs(shared, &health, distances)),
+        cut_links,
         transactions_per_s: shared.leaders.rate.get(),
     };
 
     // A request travels to a leader, which reads and then needs its quorum.
     let is_leader =
-        |report: &HealthReport| report.replicas.values().any(|it| it.led_term.is_some());
+        |report: &HealthReport| report.replicas.values().any(|replica| replica.led_term.is_some());
     let leaders = health.peers().filter(|(_, report)| is_leader(report));
     let service = leaders
         .map(|(_, report)| report.connection.quorum_round + report.read_delay)
@@ -105,8 +109,21 @@ fn end_period(shared: &Shared) {
     export(MeasuredDelay::ElectionTimeout, shared.step.stretched(configured));
 }
 
+/// Turns round trips into the rounds of those peers, and adds that of this node.
+fn with_syncs(
+    shared: &Shared,
+    health: &HealthChecker,
+    mut round_trips: BTreeMap<NodeId, Duration>,
+) -> BTreeMap<NodeId, Duration> {
+    for (peer, round_trip) in &mut round_trips {
+        *round_trip += health.peer(*peer).map_or(Duration::ZERO, |report| report.sync_delay);
+    }
+    round_trips.insert(shared.me(), health.sync_delay.expected());
+    round_trips
+}
+
 /// Returns the longest time that a local group needs for a quorum with this node. `rounds` has the nodes that answer.
-fn quorum_round(shared: &Shared, rounds: &BTreeMap<NodeId, Duration>) -> Duration {
+fn time_for_quorum(shared: &Shared, rounds: &BTreeMap<NodeId, Duration>) -> Duration {
     let mut longest = rounds[&shared.me()];
     let mut of_voters = Vec::new();
     for host in shared.hosts.borrow().values() {
@@ -118,17 +135,7 @@ fn quorum_round(shared: &Shared, rounds: &BTreeMap<NodeId, Duration>) -> Duratio
             longest = of_voters.iter().take(voters.len() / 2).copied().fold(longest, Duration::max);
         }
     }
-    longest
-}
-
-/// Counts the peers that have been reached through a third node for some time.
-fn cut_links(shared: &Shared) -> u32 {
-    let now = shared.step.now().mono;
-    let membership = shared.membership.borrow();
-    let links = membership.peers.values().map(|peer| &peer.link);
-    let relayed = links.filter(|link| matches!(link.route, Route::Through(_)));
-    let since = relayed.filter_map(|link| link.cut_since);
-    since.filter(|since| knob::leader_move_after() <= now.since(*since)).count() as u32
+    longest.min(knob::round_max())
 }
 
 /// Keeps the recorded promise between the lease and its double. It is lowered only after all longer promises have ended.

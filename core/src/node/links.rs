@@ -7,11 +7,9 @@
 //!
 //! Alfatafta et al., *Toward a Generic Fault Tolerance Technique for Partial Network Partitioning*, OSDI 2020.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
-
-use bytes::Bytes;
 
 use super::effect::{Effect, LogLevel};
 use super::input::PeerFrame;
@@ -24,9 +22,12 @@ use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::recovery::delay::DelayEstimate;
 
+/// The distance of a peer is the shortest of so many round trips.
+const DISTANCE_SAMPLES: usize = 12;
+
 /// How messages reach a peer.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) enum Route {
+pub(super) enum PeerRoute {
     /// The direct link works, or has not been silent for long.
     #[default]
     Direct,
@@ -36,27 +37,39 @@ pub(super) enum Route {
     Missing,
 }
 
-/// What this node knows about its link to a peer.
+/// The state of the link to a peer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Link {
+pub(super) struct PeerLink {
     pub(super) round_trip: DelayEstimate,
-    pub(super) route: Route,
+    /// The last round trips, the newest first.
+    samples: VecDeque<Duration>,
+    pub(super) route: PeerRoute,
     /// When the direct link was given up.
-    pub(super) cut_since: Option<Mono>,
-    /// When the newest answered ping was sent, and when its answer has arrived.
-    answered: Option<(Mono, Mono)>,
+    cut_since: Option<Mono>,
+    /// When the newest answered ping was sent.
+    answered: Option<Mono>,
+    /// The heartbeats of this node since that answer. Unlike the time, they do not count a pause of this process.
+    silent_beats: u32,
 }
 
-impl Peer {
-    /// Whether a ping was answered recently. A link stops being offered to others before its owner gives it up. So no
-    /// node tries to reach a stopped one through a third.
-    fn answers(&self, now: Mono) -> bool {
-        self.link.answered.is_some_and(|(_, at)| now.since(at) < knob::link_silence_max() / 2)
+impl PeerLink {
+    /// Returns the round trip without losses and stalls, if the direct link is in use.
+    pub(super) fn distance(&self) -> Option<Duration> {
+        self.samples.iter().min().copied().filter(|_| self.route == PeerRoute::Direct)
     }
 
-    fn is_cut(&self, now: Mono) -> bool {
-        knob::link_silence_max()
-            <= now.since(self.link.answered.map_or(self.known_since, |it| it.1))
+    /// Whether a ping was answered recently. A link stops being offered to others before its owner gives it up. So no
+    /// node tries to reach a stopped one through a third.
+    fn answers(&self) -> bool {
+        self.answered.is_some() && self.silence() < knob::link_silence_max() / 2
+    }
+
+    fn is_cut(&self) -> bool {
+        knob::link_silence_max() <= self.silence()
+    }
+
+    fn silence(&self) -> Duration {
+        knob::health_every().saturating_mul(self.silent_beats)
     }
 }
 
@@ -75,9 +88,13 @@ pub(super) fn answered(shared: &Shared, from: NodeId, incarnation: Incarnation, 
     let now = shared.step.now().mono;
     let mut membership = shared.membership.borrow_mut();
     let Some(Peer { link, .. }) = membership.peers.get_mut(&from) else { return };
-    if incarnation == shared.incarnation.get() && link.answered.is_none_or(|it| it.0 < sent) {
-        link.answered = Some((sent, now));
+    if incarnation == shared.incarnation.get() && link.answered.is_none_or(|earlier| earlier < sent)
+    {
+        link.answered = Some(sent);
+        link.silent_beats = 0;
         link.round_trip.record(now.since(sent));
+        link.samples.truncate(DISTANCE_SAMPLES - 1);
+        link.samples.push_front(now.since(sent));
     }
 }
 
@@ -92,20 +109,19 @@ fn send_directly(shared: &Shared, to: NodeId, message: &PeerMessage) {
 /// Returns the node that passes on the messages for a peer, if there is one.
 pub(super) fn relay_of(shared: &Shared, to: NodeId) -> Option<NodeId> {
     match shared.membership.borrow().peers.get(&to)?.link.route {
-        Route::Through(relay) => Some(relay),
-        Route::Direct | Route::Missing => None,
+        PeerRoute::Through(relay) => Some(relay),
+        PeerRoute::Direct | PeerRoute::Missing => None,
     }
 }
 
 /// Returns the expected round trips of the direct links that work.
 pub(super) fn working(shared: &Shared) -> BTreeMap<NodeId, Duration> {
-    let now = shared.step.now().mono;
     let membership = shared.membership.borrow();
-    let answering = membership.peers.iter().filter(|(_, peer)| peer.answers(now));
+    let answering = membership.peers.iter().filter(|(_, peer)| peer.link.answers());
     answering.map(|(id, peer)| (*id, peer.link.round_trip.expected())).collect()
 }
 
-/// Chooses the route to each peer. Returns the expected round trip of each route that works.
+/// Chooses the route to each peer, once for each heartbeat. Returns the expected round trip of each route that works.
 pub(super) fn choose_routes(shared: &Shared) -> BTreeMap<NodeId, Duration> {
     let now = shared.step.now().mono;
     let direct = working(shared);
@@ -115,25 +131,41 @@ pub(super) fn choose_routes(shared: &Shared) -> BTreeMap<NodeId, Duration> {
         // The present relay stays while it works, because a change reorders messages.
         let detours = direct.iter().filter_map(|(relay, first_leg)| {
             let second_leg = health.peer(*relay)?.links.get(id)?;
-            Some((peer.link.route != Route::Through(*relay), *first_leg + *second_leg, *relay))
+            Some((peer.link.route != PeerRoute::Through(*relay), *first_leg + *second_leg, *relay))
         });
-        let route = match peer.is_cut(now).then(|| detours.min()) {
-            None => Route::Direct,
-            Some(None) => Route::Missing,
+        let route = match peer.link.is_cut().then(|| detours.min()) {
+            None => PeerRoute::Direct,
+            Some(None) => PeerRoute::Missing,
             Some(Some((_, round_trip, relay))) => {
                 round_trips.insert(*id, round_trip);
-                Route::Through(relay)
+                PeerRoute::Through(relay)
             }
         };
-        if let Route::Through(relay) = route
+        if let PeerRoute::Through(relay) = route
             && route != peer.link.route
         {
             shared.log(LogLevel::Info, format!("messages for {id} pass through {relay}"));
         }
         peer.link.route = route;
-        peer.link.cut_since = (route != Route::Direct).then(|| peer.link.cut_since.unwrap_or(now));
+        peer.link.silent_beats = peer.link.silent_beats.saturating_add(1);
+        peer.link.cut_since =
+            (route != PeerRoute::Direct).then(|| peer.link.cut_since.unwrap_or(now));
     }
     round_trips
+}
+
+/// Returns the routes to the running peers whose links have been cut for some time. A peer runs if another node reaches it.
+pub(super) fn lasting_cuts(shared: &Shared) -> Vec<PeerRoute> {
+    let now = shared.step.now().mono;
+    let health = shared.recovery.health.borrow();
+    let runs = |id: &NodeId| health.peers().any(|(_, report)| report.links.contains_key(id));
+    let lasts = |since| knob::leader_move_after() <= now.since(since);
+    let membership = shared.membership.borrow();
+    let cut = membership
+        .peers
+        .iter()
+        .filter(|(id, peer)| peer.link.cut_since.is_some_and(lasts) && runs(id));
+    cut.map(|(_, peer)| peer.link.route).collect()
 }
 
 /// Turns the collected messages into frames, each for the first node of its route.
@@ -176,7 +208,7 @@ pub(super) fn receive(
     frame: RelayedFrame,
 ) {
     let RelayedFrame { number, messages } = frame;
-    let envelope = shared.frame(NodeId::default(), Vec::<Bytes>::new());
+    let envelope = shared.frame(NodeId::default(), Vec::new());
     let frame = PeerFrame { from, incarnation, to: shared.me(), number, messages, ..envelope };
     peers::receive(shared, frame, peers::Path::Relayed);
 }
@@ -185,6 +217,6 @@ pub(super) fn receive(
 pub(super) fn routed_over(shared: &Shared, node: NodeId) -> Vec<NodeId> {
     let membership = shared.membership.borrow();
     let relayed =
-        membership.peers.iter().filter(|(_, peer)| peer.link.route == Route::Through(node));
+        membership.peers.iter().filter(|(_, peer)| peer.link.route == PeerRoute::Through(node));
     relayed.map(|(id, _)| *id).chain(relay_of(shared, node).is_none().then_some(node)).collect()
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::boot::meta;
 use super::config::CoreConfig;
 use super::identity::{ClusterRecord, Identity, KEY_PEERS};
-use super::links::Link;
+use super::links::PeerLink;
 use super::message::Hello;
 use super::window::ReplayWindow;
 use shardforge_base::auth::secret::ClusterSecret;
@@ -51,7 +51,7 @@ pub(super) struct Peer {
     /// Number of frames sent to it.
     pub(super) sent: u64,
     pub(super) breaker: CircuitBreaker,
-    pub(super) link: Link,
+    pub(super) link: PeerLink,
 }
 
 /// This node's view of the cluster and its members.

@@ -11,14 +11,14 @@ use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::elections::{self, Elections};
 use super::host::ShardHost;
 use super::leaders::hand_over;
-use super::links::{self, Route};
+use super::links::{self, PeerRoute};
 use super::membership::Peer;
 use super::message::PeerMessage;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{old_disk, repair, scrub};
 use shardforge_base::id::NodeId;
-use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
@@ -248,7 +248,28 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
     if has_peers && shared.recovery.leader_answered_at.get().is_some_and(is_silent) {
         let context = format!("no leader of {SYSTEM_SHARD} answers: see `shardforge status`");
         problems.insert(Problem::NoLeader, context);
+    } else if let Some(shard) = shard_out_of_reach(shared, topology) {
+        let context = format!("no route leads to the leader of {shard}: check the network");
+        problems.insert(Problem::NoLeader, context);
     }
+}
+
+/// Returns a shard that no reachable node leads, if a running node is out of reach.
+fn shard_out_of_reach(shared: &Shared, topology: &Topology) -> Option<ShardId> {
+    if !links::lasting_cuts(shared).contains(&PeerRoute::Missing) {
+        return None;
+    }
+    let health = shared.recovery.health.borrow();
+    let membership = shared.membership.borrow();
+    let is_reached = |node| {
+        membership.peers.get(&node).is_some_and(|peer| peer.link.route != PeerRoute::Missing)
+    };
+    topology.shards.keys().copied().find(|shard| {
+        shared.host(*shard).is_none_or(|host| host.group.leads().is_none())
+            && !health
+                .replicas(*shard)
+                .any(|(node, replica)| replica.led_term.is_some() && is_reached(node))
+    })
 }
 
 /// Returns the worst problem of the link to a peer.
@@ -256,21 +277,22 @@ fn link_problem(id: NodeId, peer: &Peer) -> Option<(Problem, String)> {
     let remedy = "check the network and the firewalls between the two";
     let round_trip = &peer.link.round_trip;
     Some(match peer.link.route {
-        _ if peer.breaker.is_open() => {
-            (Problem::Unreachable(id), format!("{id} does not answer, its circuit breaker is open"))
-        }
-        Route::Missing => {
+        _ if peer.breaker.is_open() => (
+            Problem::Unreachable(id),
+            format!("{id} does not answer, its circuit breaker is open: start it, or {remedy}"),
+        ),
+        PeerRoute::Missing => {
             (Problem::Unreachable(id), format!("{id} sends messages, but answers none: {remedy}"))
         }
-        Route::Through(relay) => {
+        PeerRoute::Through(relay) => {
             (Problem::CutLink(id), format!("{id} is reached only through {relay}: {remedy}"))
         }
-        Route::Direct if round_trip.lasts_above(knob::link_slow_above()) => {
+        PeerRoute::Direct if round_trip.lasts_above(knob::link_slow_above()) => {
             let ms = round_trip.usual().as_millis();
             let remedy = "check the link for loss or congestion, and both machines for load";
             (Problem::SlowLink(id), format!("a round trip to {id} takes {ms} ms: {remedy}"))
         }
-        Route::Direct => return None,
+        PeerRoute::Direct => return None,
     })
 }
 
@@ -288,7 +310,7 @@ fn examine_speed(shared: &Shared, problems: &mut Problems) {
         problems.insert(
             Problem::Slow,
             format!(
-                "this node waits {} ms for its disk or its processor",
+                "this node waits {} ms for its disk or its processor: check the load of its machine",
                 health.delay().as_millis()
             ),
         );
@@ -438,8 +460,10 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
             true if shared.draining.get() => "is shutting down",
             true if is_full => "has a full disk",
             true if health.is_slower_than(peer) && !peer.was_slow => "is slow",
+            // The peer may have a cut link too, and then counts as slow.
+            true if peer.connection.cut_links < health.connection.cut_links => "has a cut link",
             true if health.connection.is_worse_than(peer.connection) && !peer.was_slow => {
-                "is badly connected"
+                "is far from a majority"
             }
             _ => return None,
         };

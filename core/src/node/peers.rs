@@ -102,12 +102,18 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame, path: Path) {
 
 /// Records a frame of a member. Returns `false` for a duplicate, and for a frame of an earlier incarnation.
 fn note_frame(shared: &Shared, from: NodeId, incarnation: Incarnation, number: u64) -> bool {
-    if let Some(peer) = shared.membership.borrow_mut().peers.get_mut(&from) {
-        if number != 0 && !peer.window.is_new(incarnation, number) {
-            return false;
-        }
-        peer.heard = Some(shared.step.now().mono);
-        peer.breaker.succeeded();
+    let mut membership = shared.membership.borrow_mut();
+    let Some(peer) = membership.peers.get_mut(&from) else { return true };
+    if number != 0 && !peer.window.is_new(incarnation, number) {
+        return false;
+    }
+    let has_returned = peer.breaker.is_open();
+    peer.heard = Some(shared.step.now().mono);
+    peer.breaker.succeeded();
+    drop(membership);
+    // So the next heartbeat already finds the link in order.
+    if has_returned {
+        links::ping(shared, from);
     }
     true
 }

@@ -256,10 +256,11 @@ mod tests {
 
     #[test]
     fn the_relations_hold_at_any_delay() {
-        let rounds = |name: &str| KNOBS.iter().find(|knob| knob.name == name).map(|it| it.rounds);
+        let rounds =
+            |name: &str| KNOBS.iter().find(|knob| knob.name == name).map(|knob| knob.rounds);
         for (name, percent, other) in KNOB_BOUNDS {
             assert!(
-                rounds(name).map(|it| 100 * it) <= rounds(other).map(|it| percent * it),
+                rounds(name).map(|count| 100 * count) <= rounds(other).map(|count| percent * count),
                 "{name}"
             );
         }

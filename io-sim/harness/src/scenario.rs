@@ -362,12 +362,13 @@ fn start_cluster(
         return Ok(());
     };
     if Rng::stream(seed, "conditions from the start").chance(0.5) {
-        let mut uncut = conditions.clone();
-        uncut.links.values_mut().for_each(|link| link.is_cut = false);
-        world.set_conditions(uncut);
+        world.set_conditions(conditions.uncut());
     }
     world.init();
-    retry(world, &[lasting::SCHEMA.to_owned()]).map(drop)
+    retry(world, &[lasting::SCHEMA.to_owned()])?;
+    // The schema of some workloads is one statement with hundreds of round trips.
+    world.set_conditions(Conditions::default());
+    Ok(())
 }
 
 /// Runs until all replicas are equal and in their places, or until the time is over.

@@ -25,6 +25,11 @@ impl Cluster {
         Self(Simulation::new(seed, external::machines(seed), new_trace()))
     }
 
+    /// Sets the mean round trip of all links, also of those to the clients.
+    pub(crate) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.0.world.net().network_faults.latency_us = round_trip.as_micros() as u64 / 2;
+    }
+
     /// Ends the trace and returns it.
     pub(crate) fn take_trace(&self) -> Trace {
         self.0.world.take_trace()

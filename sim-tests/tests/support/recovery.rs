@@ -5,6 +5,7 @@
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use shardforge_harness::external::{self, Scheduler};
 use shardforge_harness::named::Named;
@@ -32,6 +33,22 @@ fn damaged_replicas_are_found_and_restored() {
 #[test]
 fn a_deadlock_ends_with_a_victim() {
     keeps_its_contract("deadlock", "a_deadlock_ends");
+}
+
+/// Both schedulers can add a lasting distance. Slow disks and processors exist only in our own simulator.
+#[test]
+fn distant_nodes_survive_a_crash() {
+    const SCENARIO: &str = r#"unavailable_ms = 8000
+        faults = [{ at_ms = 8000, for_ms = 8000, kind = "crash", nodes = [3] }]"#;
+    for seed in seeds() {
+        let report = in_own_thread(move || {
+            let cluster = &mut Cluster::new(seed);
+            cluster.set_round_trip(Duration::from_millis(150));
+            let setting = Setting { is_light: true, ..Setting::new(seed) };
+            check(cluster, &setting, "distant_nodes", &Named::parse(SCENARIO).unwrap())
+        });
+        assert!(0 < report.committed, "{report:?}");
+    }
 }
 
 /// The deadlocks of that scenario, together with the three other faults and a crash.

@@ -41,6 +41,15 @@ impl Cluster {
         Self { tasks, simulation }
     }
 
+    /// Sets the round trip between the nodes.
+    pub(crate) fn set_round_trip(&mut self, round_trip: Duration) {
+        for (index, one) in HOSTS.into_iter().enumerate() {
+            for other in &HOSTS[..index] {
+                self.simulation.0.set_link_latency(one, *other, round_trip / 2);
+            }
+        }
+    }
+
     /// Ends the trace and returns it.
     pub(crate) fn take_trace(&self) -> Trace {
         network::take()

@@ -19,4 +19,5 @@ mod value;
 
 pub use relation::{KNOB_BOUNDS, UNIFORM_KNOBS};
 pub use table::*;
+pub(crate) use value::set_round_ms;
 pub use value::{EnteredKnobs, Knob, Knobs};

@@ -10,6 +10,7 @@ type Values = [u32; KNOBS.len()];
 
 thread_local! {
     static CURRENT: Cell<Values> = const { Cell::new(PRODUCTION) };
+    static ROUND_MS: Cell<u32> = const { Cell::new(0) };
 }
 
 /// The declaration of a knob.
@@ -57,6 +58,17 @@ impl Drop for EnteredKnobs {
 #[inline]
 pub(super) fn current(at: usize) -> u32 {
     CURRENT.with(|all| all.as_array_of_cells()[at].get())
+}
+
+#[inline]
+pub(super) fn round_ms() -> u32 {
+    ROUND_MS.get()
+}
+
+/// Sets the measured round by which the timeouts on this thread grow.
+#[inline]
+pub(crate) fn set_round_ms(round_ms: u32) {
+    ROUND_MS.set(round_ms);
 }
 
 /// The type of a knob.
@@ -111,7 +123,7 @@ macro_rules! knobs {
             $(#[$doc])+
             #[inline]
             pub fn $name() -> $type {
-                <$type>::of(current(Position::$name as usize) $(+ $rounds * crate::step::ambient::round_ms())?)
+                <$type>::of(current(Position::$name as usize) $(+ $rounds * super::value::round_ms())?)
             }
         )*
     };

@@ -1,7 +1,7 @@
 //! Vote gate: the voter's side of the read lease (`lease`).
 //!
 //! A voter votes for no other candidate for a whole lease after a message from its leader, and promises that in its reply. A
-//! lease grows with the measured delays, and a restart forgets the promises. So a promise is at most as long as the node's disk
+//! lease grows with the measured delays, and a restart drops the promises. So a promise is at most as long as the node's disk
 //! records, and after a start the gate stays closed for that time. [`COMMON_LEASE`] needs no record.
 //!
 //! # Source

@@ -10,7 +10,7 @@ use crate::knob;
 
 /// The periods with samples that are kept.
 const PERIODS: usize = 10;
-/// A period is forgotten after so many further ones, also if those have no samples.
+/// A period is dropped after so many further ones, also if those have no samples.
 const PERIODS_KEPT: u64 = 60;
 /// The usual delay is the median of so many periods.
 const USUAL_PERIODS: usize = 3;
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_is_forgotten() {
+    fn an_old_delay_is_dropped() {
         assert_eq!(expected_after(&[400, 400, 1, 1]), 100);
         assert_eq!(expected_after(&[400, 400, 1, 1, 1, 1, 1, 1, 1, 1, 1]), 1);
         let mut idle = DelayEstimate::default();

@@ -71,7 +71,7 @@ pub enum Problem {
     CutLink(NodeId),
     /// A shard holds one election after the other.
     Elections,
-    /// The leader of the system shard does not answer, so no statement can begin.
+    /// The leader of the system shard does not answer, or that of another shard is out of reach.
     NoLeader,
     /// The store of this replica is damaged.
     Damaged(ShardId),

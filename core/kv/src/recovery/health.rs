@@ -112,7 +112,7 @@ pub struct ReplicaHealth {
 pub struct Connection {
     /// The time in which a majority of each of its groups answers an append.
     pub quorum_round: Duration,
-    /// The number of peers that it reaches only through a third node.
+    /// The number of running peers that it reaches only through a third node. One that it does not reach counts twice.
     pub cut_links: u32,
     /// The number of transactions that it begins in a second.
     pub transactions_per_s: u64,

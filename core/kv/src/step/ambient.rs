@@ -11,6 +11,7 @@
 use std::cell::RefCell;
 
 use super::StepHandle;
+use crate::knob;
 use shardforge_base::work;
 
 thread_local! {
@@ -23,6 +24,7 @@ struct Leave;
 impl Drop for Leave {
     fn drop(&mut self) {
         let left = CURRENT.with(|current| current.borrow_mut().take());
+        knob::set_round_ms(0);
         drop(left);
     }
 }
@@ -38,6 +40,7 @@ pub fn enter<T>(handle: &StepHandle, work: impl FnOnce() -> T) -> T {
         assert!(current.is_none(), "a stepper is entered inside another");
         *current = Some(handle.clone());
     });
+    knob::set_round_ms(handle.round_ms());
     let _leave = Leave;
     work()
 }
@@ -59,12 +62,6 @@ pub fn current() -> StepHandle {
         Some(handle) => handle,
         None => unreachable!("asserted above"),
     }
-}
-
-/// Returns [`StepHandle::round_ms`] of the entered stepper, or 0 if there is none.
-#[inline]
-pub(crate) fn round_ms() -> u32 {
-    CURRENT.with(|current| current.borrow().as_ref().map_or(0, StepHandle::round_ms))
 }
 
 /// Pauses the running task if it has used up its time slice.

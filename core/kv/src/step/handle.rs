@@ -78,7 +78,7 @@ impl StepHandle {
         self.0.round_ms.get()
     }
 
-    /// Sets [`Self::round_ms`].
+    /// Sets [`Self::round_ms`]. The knobs follow when the stepper is next entered.
     pub fn set_round_ms(&self, round_ms: u32) {
         self.0.round_ms.set(round_ms);
     }

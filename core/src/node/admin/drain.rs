@@ -27,6 +27,9 @@ const ROLLBACK_WAIT: Duration = Duration::from_millis(500);
 /// Time in which a removed node answers a call for its own removal.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
 
+/// A way to end sessions, and the time that they get for it.
+type SessionStep = (fn(&Instance), Duration);
+
 /// Stops the node. The answer is followed by `Effect::Halt`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Drain;
@@ -109,7 +112,7 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
     };
 
     // End the sessions that pools hold, then those between two transactions, then all. Each step has a time limit.
-    let steps: [(fn(&Instance), Duration); 3] = [
+    let steps: [SessionStep; 3] = [
         (|instance| instance.retire_sessions(POOLED_AFTER), shared.config.drain_pool_wait),
         (|instance| instance.retire_sessions(Duration::ZERO), knob::drain_sessions_wait()),
         (Instance::stop_sessions, ROLLBACK_WAIT),

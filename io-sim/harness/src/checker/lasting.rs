@@ -121,6 +121,12 @@ impl ClientScript for Probe {
 /// [`Checker::Liveness`] with the first rule that does not hold.
 pub fn check(world: &mut World) -> Result<(), Violation> {
     let conditions = world.conditions().clone();
+    // A replica that has lost data may need all others for its recovery. Until then it does not count for a majority.
+    if has_lost_data(world) && !world.ids().into_iter().all(|node| conditions.is_connected(node)) {
+        world.set_conditions(conditions.uncut());
+        world.run_for(SETTLING.under(&conditions));
+        world.set_conditions(conditions.clone());
+    }
     let is_stopped = Rc::new(Cell::new(false));
     let mut probes = Vec::new();
     for node in world.ids().into_iter().filter(|node| conditions.is_connected(*node)) {
@@ -141,6 +147,12 @@ pub fn check(world: &mut World) -> Result<(), Violation> {
     is_stopped.set(true);
     verdict
         .map_err(|what| Violation::new(Checker::Liveness, format!("{what}, under: {conditions}")))
+}
+
+fn has_lost_data(world: &World) -> bool {
+    world.hosts().values().flat_map(|host| &host.node).any(|node| {
+        node.raft_status().iter().any(|(shard, status)| !status.trusted || node.is_damaged(*shard))
+    })
 }
 
 /// Runs the world for [`WINDOW`]. The error is a sentence.

@@ -38,6 +38,7 @@ use super::types::{CommittedLeader, TypeConfig, Vote};
 use crate::knob;
 use crate::step::StepHandle;
 use crate::step::channel::{oneshot, watch};
+use crate::storage::log::LogPosition;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_base::time::Mono;
 
@@ -70,9 +71,22 @@ pub(super) struct Peers {
 
 pub(super) struct Asked {
     target: NodeId,
-    /// The term of an append, and when it was sent.
-    append: Option<(u64, Mono)>,
+    purpose: Purpose,
     answer: oneshot::Sender<Answer>,
+}
+
+/// What this replica must remember of a request until its reply.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    /// The reply gives a promise, which counts from the time of sending.
+    Append {
+        term: u64,
+        sent: Mono,
+    },
+    PreVote {
+        last_log: Option<LogPosition>,
+    },
+    Other,
 }
 
 enum Answer {
@@ -115,12 +129,15 @@ impl Peers {
         request: RaftRequest,
         wait: Duration,
     ) -> Result<RaftReply, Silence> {
-        let append = match &request {
-            RaftRequest::Append { ballot, .. } => Some((ballot.term, self.step.now().mono)),
-            _ => None, // no other request gets a promise
+        let purpose = match &request {
+            RaftRequest::Append { ballot, .. } => {
+                Purpose::Append { term: ballot.term, sent: self.step.now().mono }
+            }
+            RaftRequest::PreVote(ask) => Purpose::PreVote { last_log: ask.last_log },
+            _ => Purpose::Other, // only the caller uses the reply
         };
         self.transport.send(self.group, target, RaftMessage::Request { id, request });
-        self.await_reply(target, id, append, wait).await
+        self.await_reply(target, id, purpose, wait).await
     }
 
     /// Waits for a further reply to a request that was already sent.
@@ -130,24 +147,34 @@ impl Peers {
         id: RequestId,
         wait: Duration,
     ) -> Result<RaftReply, Silence> {
-        self.await_reply(target, id, None, wait).await
+        self.await_reply(target, id, Purpose::Other, wait).await
     }
 
     async fn await_reply(
         &self,
         target: NodeId,
         id: RequestId,
-        append: Option<(u64, Mono)>,
+        purpose: Purpose,
         wait: Duration,
     ) -> Result<RaftReply, Silence> {
         let (answer, receiver) = oneshot::channel();
-        self.waiting.borrow_mut().insert(id, Asked { target, append, answer });
+        self.waiting.borrow_mut().insert(id, Asked { target, purpose, answer });
         let _remove = RemoveOnDrop(self, id);
         match self.step.timeout(wait, receiver).await {
             Ok(Ok(Answer::Reply(reply))) => Ok(reply),
             Ok(Ok(Answer::Unreachable) | Err(oneshot::Canceled)) => Err(Silence::Unreachable),
             Err(crate::step::Elapsed) => Err(Silence::Timeout(wait)),
         }
+    }
+
+    /// Whether the pre-vote of a rival has crossed one of this replica, which takes precedence.
+    ///
+    /// If each granted the other's request, both would become candidates and split the vote. That is likely between distant
+    /// nodes. Of two logs the longer one wins anyway, and of two equal ones that of the lower id.
+    pub(super) fn precedes(&self, rival: NodeId, ask: &VoteAsk) -> bool {
+        let purpose = Purpose::PreVote { last_log: ask.last_log };
+        let is_crossing = |asked: &Asked| asked.target == rival && asked.purpose == purpose;
+        self.node < rival && self.waiting.borrow().values().any(is_crossing)
     }
 
     /// Returns the end of a peer's log, or `None` if the peer does not reply in time.
@@ -177,7 +204,7 @@ impl Peers {
             }
         };
         if let Some(asked) = asked {
-            if let Some((term, sent)) = asked.append
+            if let Purpose::Append { term, sent } = asked.purpose
                 && let RaftReply::Appended | RaftReply::AppendedUpTo(_) | RaftReply::Conflict =
                     reply
             {

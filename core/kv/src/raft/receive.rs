@@ -80,7 +80,7 @@ impl RaftGroup {
                 Some(convert::vote_reply(&response))
             }
             RaftRequest::PreVote(ask) => {
-                if !self.may_vote(from, &ask) {
+                if !self.may_vote(from, &ask) || self.inner().peers.precedes(from, &ask) {
                     return Some(RaftReply::Refused);
                 }
                 let response = raft.pre_vote(convert::vote_rpc(ask)).await.ok()?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use shardforge_core::base::id::{NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::time::Mono;
+use shardforge_core::knob;
 use shardforge_core::node::admin::OperatorEvent;
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::{DiskImage, Input};
@@ -15,6 +16,7 @@ use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::raft::Ballot;
 use shardforge_core::raft::message::{RaftMessage, RaftReply};
 use shardforge_core::storage::memory::MemoryStores;
+use shardforge_core::storage::port::StorageEvent;
 
 use crate::cells::HostCells;
 use crate::clock::SkewedClock;
@@ -77,10 +79,12 @@ pub struct Host {
     pub messages_sent: (u64, u64),
     /// Votes granted in this incarnation.
     pub granted: Vec<(ShardId, Ballot)>,
-    /// Added to the time that the stores take to install a chunk of a snapshot.
+    /// Added to the time that the stores take to install the bytes of a full chunk of a snapshot, or a rest.
     pub install_time: Duration,
     /// How often that time was added.
     pub slow_installs: u64,
+    /// For each store: its last installation, and the number of full chunks that were left when that time was added.
+    install_progress: BTreeMap<ShardId, (Token, u64)>,
     /// Answers to operator requests.
     pub answers: BTreeMap<Token, OperatorEvent>,
     /// The configuration of its node.
@@ -133,6 +137,7 @@ impl Host {
             messages_sent: (0, 0),
             granted: Vec::new(),
             install_time: Duration::ZERO,
+            install_progress: BTreeMap::new(),
             slow_installs: 0,
             answers: BTreeMap::new(),
             last_turn: Turn::default(),
@@ -204,6 +209,25 @@ impl Host {
             HaltReason::Drained | HaltReason::Fenced(_) | HaltReason::Invariant(_) => {}
         }
         self.halted = Some(reason);
+    }
+
+    /// Returns the time that a step of an installation takes. Small chunks share the time of a full one.
+    pub(crate) fn time_to_install(
+        &mut self,
+        store: ShardId,
+        arrival: Token,
+        event: &StorageEvent,
+    ) -> Duration {
+        let StorageEvent::Installed(_, left_bytes) = event else { return Duration::ZERO };
+        let left_chunks =
+            left_bytes.as_ref().map_or(0, |left| left / knob::snapshot_chunk_bytes() as u64);
+        if self.install_progress.insert(store, (arrival, left_chunks))
+            == Some((arrival, left_chunks))
+        {
+            return Duration::ZERO;
+        }
+        self.slow_installs += u64::from(!self.install_time.is_zero());
+        self.install_time
     }
 
     /// Returns whether the process runs. It may be paused.

@@ -130,7 +130,10 @@ impl World {
         };
 
         // Draw the time that the operation takes.
-        let installs = matches!(effect, StorageEffect::Install { .. });
+        let installed = match effect {
+            StorageEffect::Install { store, arrival, .. } => Some((store, arrival)),
+            _ => None, // no other effect takes the time of an installation
+        };
         let slow = match &effect {
             StorageEffect::Flush(..) | StorageEffect::Copy { .. } => {
                 Duration::from_millis(self.disk_rng.between(1, 50))
@@ -151,8 +154,6 @@ impl World {
         let slow = slow + if is_read { machine.read } else { Duration::ZERO };
         let flush_time = self.flush_time + machine.sync;
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        let slow = slow + if installs { host.install_time } else { Duration::ZERO };
-        host.slow_installs += u64::from(installs && !host.install_time.is_zero());
         let life = host.life;
 
         // A flush takes effect only at its end. With real times, it covers only the writes before its start.
@@ -181,6 +182,10 @@ impl World {
 
         // Any other effect is performed now, and only its answer can be delayed.
         let Some(event) = host.stores.perform(effect) else { return };
+        let slow = slow
+            + installed.map_or(Duration::ZERO, |(store, arrival)| {
+                host.time_to_install(store, arrival, &event)
+            });
         if slow.is_zero() && stall.is_none() {
             ready.push_back(Input::StorageCompleted(event));
         } else {

@@ -87,7 +87,8 @@ async fn send_copy(
     loop {
         let chunk = match &mut snapshot {
             Some(open) => {
-                open.source.next_chunk().await.ok().map(|bytes| (open.meta.clone(), bytes))
+                let read = open.source.next_chunk(knob::snapshot_chunk_bytes()).await;
+                read.ok().map(|bytes| (open.meta.clone(), bytes))
             }
             None => None,
         };

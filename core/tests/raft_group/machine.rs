@@ -125,7 +125,10 @@ struct Source {
 }
 
 impl SnapshotSource for Source {
-    fn next_chunk(&mut self) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>> {
+    fn next_chunk(
+        &mut self,
+        _bytes_max: usize,
+    ) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>> {
         let next = self.chunks.pop();
         async move { Ok(next) }.boxed_local()
     }

@@ -36,11 +36,17 @@ knobs! {
     transfer_first_timeout: Duration = 1_000, 100..=3_000, rounds 4;
     /// Longest time between two copies of a request of a transfer.
     transfer_pause_max: Duration = 2_000, 100..=2_000, rounds 4;
+    /// The first and smallest window of the transfers to a peer, in bytes.
+    transfer_window_min: usize = 64 << 10, 16_000..=64 << 10;
+    /// The largest window of the transfers to a peer, in bytes.
+    transfer_window_max: usize = 16 << 20, 64 << 10..=1 << 20;
+    /// The window of the transfers to a peer shrinks if a chunk waits longer in a queue.
+    transfer_queue_delay: Duration = 100, 5..=500;
     /// Entries in one AppendEntries message.
     append_entries_max: usize = limit::APPEND_ENTRIES_MAX, 2..=64;
     /// Bytes of entries in one AppendEntries message. It contains at least one entry.
     append_bytes_max: usize = limit::APPEND_BYTES_MAX, 1_000..=64_000;
-    /// Length of the chunks of a snapshot that a node sends.
+    /// Largest length of the chunks of a snapshot that a node sends.
     snapshot_chunk_bytes: usize = limit::SNAPSHOT_CHUNK_BYTES, 2_000..=100_000;
     /// Idle time after which the log is sealed.
     log_seal_after: Duration = 5, 1..=2_000;

@@ -54,6 +54,7 @@ mod timing;
 mod transfer;
 mod types;
 mod vote_recovery;
+mod window;
 
 pub use error::{ChangeError, ProposeError, RaftError, ReadError};
 pub use group::{GroupConfig, RaftGroup};

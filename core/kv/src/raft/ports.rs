@@ -238,8 +238,11 @@ pub struct OpenSnapshot {
 /// Content of a snapshot, in chunks of at most [`shardforge_base::limit::SNAPSHOT_CHUNK_BYTES`]. Dropping it
 /// releases the pinned state of the store.
 pub trait SnapshotSource {
-    /// Returns the next chunk, or `None` after the last one.
-    fn next_chunk(&mut self) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>>;
+    /// Returns the next chunk, or `None` after the last one. It has at most `bytes_max` bytes, which must be at least 1,000.
+    fn next_chunk(
+        &mut self,
+        bytes_max: usize,
+    ) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>>;
 }
 
 /// Receives and installs a snapshot. Dropping it before [`Self::finish`] leaves the state unchanged.

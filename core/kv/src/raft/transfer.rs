@@ -15,7 +15,7 @@ use openraft::raft::SnapshotResponse;
 use super::convert;
 use super::message::{RaftReply, RaftRequest, RequestId};
 use super::network::{Client, Peers, Silence};
-use super::ports::SnapshotError;
+use super::ports::{SnapshotError, SnapshotSource};
 use super::status::TransferStatus;
 use super::types::{TypeConfig, Vote};
 use crate::knob;
@@ -117,18 +117,7 @@ impl Client {
         self.expect_taken(
             self.ask_on(transfer, begin, wait, knob::transfer_silence_max(), |_| ()).await?,
         )?;
-        let mut chunks = 0;
-        while let Some(bytes) = open.source.next_chunk().await.map_err(local_error)? {
-            assert!(bytes.len() <= limit::SNAPSHOT_CHUNK_BYTES, "a chunk exceeds its maximum size");
-            let sent = bytes.len() as u64;
-            let chunk = RaftRequest::SnapshotChunk { transfer, number: chunks, bytes };
-            self.expect_taken(
-                self.ask_on(peers.next_id(), chunk, wait, knob::transfer_silence_max(), |_| ())
-                    .await?,
-            )?;
-            sending.note(|transfer| transfer.status.sent_bytes += sent);
-            chunks += 1;
-        }
+        let chunks = self.send_chunks(&mut *open.source, transfer, &sending, wait).await?;
         // Release the pinned state of the store.
         drop(open);
         let id = peers.next_id();
@@ -143,6 +132,37 @@ impl Client {
             }
             _ => Err(NetworkError::from_string("snapshot was not installed").into()),
         }
+    }
+
+    /// Sends all chunks of a transfer within the window of the peer. Returns their number.
+    async fn send_chunks(
+        &self,
+        source: &mut dyn SnapshotSource,
+        transfer: RequestId,
+        sending: &Sending<'_>,
+        wait: Duration,
+    ) -> Sent<u32> {
+        let peers = &self.peers;
+        let window = peers.timing.window(self.target);
+        let mut number = 0;
+        while let Some(bytes) =
+            source.next_chunk(window.chunk_bytes()).await.map_err(local_error)?
+        {
+            let length = bytes.len();
+            assert!(length <= limit::SNAPSHOT_CHUNK_BYTES, "a chunk exceeds its maximum size");
+            let reservation = window.reserve(length).await;
+            let sent = peers.step.now().mono;
+            let chunk = RaftRequest::SnapshotChunk { transfer, number, bytes };
+            let wait = wait + 2 * window.expected_delay();
+            self.expect_taken(
+                self.ask_on(peers.next_id(), chunk, wait, knob::transfer_silence_max(), |_| ())
+                    .await?,
+            )?;
+            reservation.acknowledged(peers.step.now().mono.since(sent));
+            sending.note(|transfer| transfer.status.sent_bytes += length as u64);
+            number += 1;
+        }
+        Ok(number)
     }
 
     /// Whether the follower confirms that it has this entry. The end of its log does not prove that.

@@ -48,9 +48,9 @@ impl ChunkWriter {
         }
     }
 
-    /// Takes a chunk of full size from the start of the stream; `None` if the stream is shorter.
-    pub fn full_chunk(&mut self) -> Option<Bytes> {
-        let piece = knob::snapshot_chunk_bytes() - HEADER_BYTES;
+    /// Takes a chunk of so many bytes from the start of the stream; `None` if the stream is shorter.
+    pub fn full_chunk(&mut self, bytes: usize) -> Option<Bytes> {
+        let piece = bytes - HEADER_BYTES;
         (piece <= self.stream.len()).then(|| chunk(&self.stream.split_to(piece)))
     }
 
@@ -161,7 +161,8 @@ fn piece_of(chunk: &[u8]) -> Result<&[u8], CodecError> {
 pub fn chunks_of(pairs: &SnapshotPairs) -> Vec<Bytes> {
     let mut writer = ChunkWriter::default();
     writer.push(pairs);
-    let mut chunks: Vec<Bytes> = std::iter::from_fn(|| writer.full_chunk()).collect();
+    let mut chunks: Vec<Bytes> =
+        std::iter::from_fn(|| writer.full_chunk(knob::snapshot_chunk_bytes())).collect();
     chunks.extend(writer.last_chunk());
     chunks
 }

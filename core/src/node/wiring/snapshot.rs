@@ -68,9 +68,9 @@ impl Drop for Source {
 }
 
 impl Source {
-    async fn read(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+    async fn read(&mut self, bytes_max: usize) -> Result<Option<Bytes>, SnapshotError> {
         while !self.ended {
-            if let Some(chunk) = self.chunks.full_chunk() {
+            if let Some(chunk) = self.chunks.full_chunk(bytes_max) {
                 return Ok(Some(chunk));
             }
             let snapshot = self.snapshot;
@@ -86,14 +86,17 @@ impl Source {
             self.ended = pairs.is_empty();
             self.chunks.push(&pairs);
         }
-        Ok(self.chunks.full_chunk().or_else(|| self.chunks.last_chunk()))
+        Ok(self.chunks.full_chunk(bytes_max).or_else(|| self.chunks.last_chunk()))
     }
 }
 
 impl SnapshotSource for Source {
-    fn next_chunk(&mut self) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>> {
-        Box::pin(async {
-            let chunk = self.read().await?;
+    fn next_chunk(
+        &mut self,
+        bytes_max: usize,
+    ) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>> {
+        Box::pin(async move {
+            let chunk = self.read(bytes_max).await?;
             self.pace.admit(chunk.as_ref().map_or(0, Bytes::len)).await;
             Ok(chunk)
         })

@@ -14,7 +14,7 @@ use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::shard::merge::{MERGES_MAX, Merge};
+use shardforge_kv::shard::merge::{MERGES_MAX, Merge, Merges};
 use shardforge_kv::shard::placement::NodeReports;
 use shardforge_kv::shard::topology::Topology;
 
@@ -22,28 +22,43 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// A child has at most one part in so many of the bytes and commits at which it would split again.
 const LIMIT_SHARE: u64 = 4;
 
-/// For each replica of this node: since when it has been small and calm, and its commits at the last check.
+/// For each replica of this node: since when it has been small and calm and has not moved, and its commits at the last check.
 type Calm = BTreeMap<ShardId, (Mono, u64)>;
-
-/// How often this node has proposed to merge a shard with its upper neighbour.
-type Attempts = BTreeMap<ShardId, u32>;
 
 /// An attempt moves replicas, and placement moves them back if it fails. So each failure doubles the wait, up to so many times.
 const DOUBLINGS_MAX: u32 = 6;
 
+/// The merges that were cancelled in a row. Each node counts them all, because the moves of an attempt change the leaders.
+#[derive(Default)]
+struct Failures {
+    count: u32,
+    /// The child of the last merge that was counted.
+    last_child: ShardId,
+}
+
+impl Failures {
+    fn update(&mut self, merges: &Merges) {
+        if merges.proposed.is_none() && self.last_child < merges.last_child {
+            let is_decided =
+                merges.decided.last().is_some_and(|merge| merge.child == merges.last_child);
+            let count = if is_decided { 0 } else { DOUBLINGS_MAX.min(self.count + 1) };
+            *self = Self { count, last_child: merges.last_child };
+        }
+    }
+}
+
 /// Runs until the node halts.
 pub(super) async fn watch(shared: Rc<Shared>) {
     let mut calm = Calm::new();
-    let mut attempts = Attempts::new();
+    let mut failures = Failures::default();
     loop {
         shared.step.sleep(CHECK_EVERY).await;
         calm = measure(&shared, &calm);
-        attempts.retain(|shard, _| calm.contains_key(shard));
-        let Some(shards @ [low, high]) = candidates(&shared, &calm, &attempts) else { continue };
+        failures.update(&shared.topology().merges);
+        let Some(shards @ [low, high]) = candidates(&shared, &calm, &failures) else { continue };
         // After a failure, the shards wait for the whole time again.
         calm.remove(&low);
         if topology::edit(&shared, |topology| propose(&shared, topology, shards)).await.is_ok() {
-            *attempts.entry(low).or_default() += 1;
             shared.log(LogLevel::Info, format!("{low} and {high} are small: merging them"));
         }
     }
@@ -57,26 +72,25 @@ fn measure(shared: &Shared, before: &Calm) -> Calm {
     let now = shared.step.now().mono;
     let rate_max = shared.tuning.borrow().placement.shard_commits_max;
     let commits_max = rate_max.saturating_mul(CHECK_EVERY.as_secs()) / (2 * LIMIT_SHARE);
+    let topology = shared.topology();
     let measured = shared.all_hosts().into_iter().map(|host| {
         let commits = host.machine.machine.commits();
         let (since, earlier) = before.get(&host.shard).copied().unwrap_or((now, commits));
         let is_busy = 0 < rate_max && commits_max < commits.saturating_sub(earlier);
         let is_small = host.bytes.get().is_some_and(|bytes| bytes <= bytes_max(shared));
-        (host.shard, (if is_small && !is_busy { since } else { now }, commits))
+        let moves = topology.shards.get(&host.shard).is_some_and(|record| record.moving.is_some());
+        (host.shard, (if is_small && !is_busy && !moves { since } else { now }, commits))
     });
     measured.collect()
 }
 
 /// Returns two shards that should merge. The borders of `init` stay. Only the size of a shard without a replica here is known.
-fn candidates(shared: &Shared, calm: &Calm, attempts: &Attempts) -> Option<[ShardId; 2]> {
+fn candidates(shared: &Shared, calm: &Calm, failures: &Failures) -> Option<[ShardId; 2]> {
     let now = shared.step.now().mono;
     let after = shared.tuning.borrow().placement.merge_after;
     let source = shared.txns.borrow().clone().filter(|_| !after.is_zero())?;
-    let wait = |shard| {
-        after.saturating_mul(1 << attempts.get(&shard).map_or(0, |count| DOUBLINGS_MAX.min(*count)))
-    };
-    let is_calm =
-        |shard| calm.get(&shard).is_none_or(|(since, _)| wait(shard) <= now.since(*since));
+    let wait = after.saturating_mul(1 << failures.count);
+    let is_calm = |shard| calm.get(&shard).is_none_or(|(since, _)| wait <= now.since(*since));
     let map = source.router().cache().map();
     let topology = shared.topology();
     let reports = moves::reports(shared);

@@ -131,6 +131,13 @@ pub trait Network: Clone + Send + Sync + 'static {
     fn listen(&self, address: &str) -> impl Future<Output = io::Result<Self::Listener>> + Send;
     /// Connects to `host:port`.
     fn connect(&self, address: String) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    /// As [`Self::connect`], with packets that every network passes.
+    fn connect_with_small_packets(
+        &self,
+        address: String,
+    ) -> impl Future<Output = io::Result<Self::Stream>> + Send {
+        self.connect(address)
+    }
     /// The certificates for the peer port. `None` means no TLS.
     fn tls(&self) -> Option<Arc<Tls>> {
         None

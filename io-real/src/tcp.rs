@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::ports::{ByteStream, Listener, Network};
 use crate::security::tls::Tls;
@@ -15,6 +15,8 @@ use crate::security::tls::Tls;
 /// After this time without an answer of the resolver, a connection uses the last one.
 const LOOKUP_WAIT: Duration = Duration::from_millis(500);
 const NAMES_MAX: usize = 1_024;
+/// With its headers, a segment of this size fits into the 1,280 bytes that IPv6 demands of each link.
+const SMALL_SEGMENT_BYTES: u32 = 1_200;
 
 /// The last answer of the resolver for each name.
 static LAST_ADDRESSES: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
@@ -49,6 +51,14 @@ where
     }
 }
 
+/// The handshake announces the size of the segments, so it limits both directions.
+async fn connect_with_small_segments(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket2::SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+    socket.set_nodelay(true)?;
+    socket.connect(address).await
+}
+
 /// The operating system's TCP sockets.
 #[derive(Clone, Default)]
 pub struct Tcp(pub Option<Arc<Tls>>);
@@ -65,6 +75,17 @@ impl Network for Tcp {
         let stream = TcpStream::connect(&resolve(address, lookup).await?[..]).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
+    }
+
+    async fn connect_with_small_packets(&self, address: String) -> io::Result<TcpStream> {
+        let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
+        for address in resolve(address, lookup).await? {
+            connected = connect_with_small_segments(address).await;
+            if connected.is_ok() {
+                break;
+            }
+        }
+        connected
     }
 
     fn tls(&self) -> Option<Arc<Tls>> {

@@ -8,6 +8,7 @@
 //!   dropped.
 //! - When frames to a known node were lost, or may have been, the core gets `PeerMessageFailed`.
 //! - After a failed connection attempt a link waits before the next one. The pause doubles up to [`PAUSE_MAX`].
+//! - After a connection has become silent, the later ones use small packets. With a wrong MTU a network silently drops the large ones.
 //! - The move to another transport loses no frame: it waits until the other node has taken all frames of the gRPC stream.
 
 use std::collections::BTreeMap;
@@ -155,7 +156,7 @@ impl<N: Network> Links<N> {
             let queued_bytes = Arc::new(AtomicUsize::new(0));
             let node = Arc::new(AtomicU32::new(to.0));
             let task = LinkTask {
-                network: self.network.clone(),
+                dialer: Dialer { network: self.network.clone(), was_silent: Arc::default() },
                 compresses: self.compresses,
                 transport: self.transport,
                 quic: self.quic.clone(),
@@ -262,7 +263,7 @@ impl Queue {
 }
 
 struct LinkTask<N> {
-    network: N,
+    dialer: Dialer<N>,
     compresses: bool,
     transport: Transport,
     quic: Option<Quic>,
@@ -355,6 +356,9 @@ impl<N: Network> LinkTask<N> {
             if !self.lose_queue() {
                 return;
             }
+            if reason == NO_ANSWER || reason.contains("timed out") {
+                self.dialer.was_silent.store(true, Ordering::Relaxed);
+            }
             if reason != logged {
                 tracing::warn!(peer = self.peer(), address = self.address, reason, "link is down");
                 logged = reason;
@@ -370,7 +374,7 @@ impl<N: Network> LinkTask<N> {
     /// Keeps a stream without frames open for a time. Returns false as soon as the other process ends. The next process
     /// at the address must get frames at once: without them it may create a second cluster.
     async fn pause_after_refusal(&self, time: Duration) -> bool {
-        let opened = open(self.network.clone(), &self.address, CONNECT_TIMEOUT).await;
+        let opened = open(self.dialer.clone(), &self.address, CONNECT_TIMEOUT).await;
         let Ok((channel, _)) = opened else { return false };
         let frames = stream::pending::<v1::Frame>().take_until(tokio::time::sleep(time));
         let Ok(response) = PeerClient::new(channel).exchange(frames).await else { return false };
@@ -424,7 +428,10 @@ impl<N: Network> LinkTask<N> {
     async fn send_directly(&self, mut sender: DirectSender) -> End {
         let _up = self.count_as_up("tcp");
         loop {
-            let connect = || async { self.greet().await.ok() };
+            let connect = || async {
+                self.dialer.was_silent.store(true, Ordering::Relaxed);
+                self.greet().await.ok()
+            };
             sender = match sender.send_all(self.frames(), connect).await {
                 Ok(replacement) => replacement,
                 Err(status) => return status.into(),
@@ -438,8 +445,7 @@ impl<N: Network> LinkTask<N> {
 
     /// Opens a direct connection. The error is a sentence for the log.
     async fn greet(&self) -> Result<DirectSender, String> {
-        let stream =
-            dial(self.network.clone(), &self.address).await.map_err(|error| cause(&*error))?;
+        let stream = self.dialer.dial(&self.address).await.map_err(|error| cause(&*error))?;
         DirectSender::greet(stream).await.map_err(|status| reason_of(&status))
     }
 
@@ -502,7 +508,7 @@ impl<N: Network> LinkTask<N> {
 
     /// Starts the stream of frames. With TLS 1.3 only this call shows whether the certificate was accepted.
     async fn connect(&self, timeout: Duration) -> Result<Exchange, String> {
-        let (channel, remote) = open(self.network.clone(), &self.address, timeout).await?;
+        let (channel, remote) = open(self.dialer.clone(), &self.address, timeout).await?;
         let mut client =
             PeerClient::new(channel).max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX);
         let (sending, stopped) = oneshot::channel();
@@ -536,12 +542,25 @@ impl<N: Network> LinkTask<N> {
     }
 }
 
-/// Connects to the peer port of a node, with TLS if the network has certificates.
-async fn dial<N: Network>(network: N, address: &str) -> Fallible<Examined> {
-    let stream = Box::new(network.connect(address.to_owned()).await?);
-    let Some(tls) = network.tls() else { return Ok(Examined::new(stream, None)) };
-    let (stream, peer) = tls.connect(stream, address, PEER_PROTOCOL).await?;
-    Ok(Examined::new(stream, Some(peer)))
+/// Opens the connections of a link.
+#[derive(Clone)]
+struct Dialer<N> {
+    network: N,
+    /// Whether an earlier connection has got no answer.
+    was_silent: Arc<AtomicBool>,
+}
+
+impl<N: Network> Dialer<N> {
+    /// Connects to the peer port of a node, with TLS if the network has certificates.
+    async fn dial(&self, address: &str) -> Fallible<Examined> {
+        let stream = Box::new(match self.was_silent.load(Ordering::Relaxed) {
+            true => self.network.connect_with_small_packets(address.to_owned()).await?,
+            false => self.network.connect(address.to_owned()).await?,
+        });
+        let Some(tls) = self.network.tls() else { return Ok(Examined::new(stream, None)) };
+        let (stream, peer) = tls.connect(stream, address, PEER_PROTOCOL).await?;
+        Ok(Examined::new(stream, Some(peer)))
+    }
 }
 
 /// Doubles a time limit that has passed, because the peer may be distant or slow. The short ones return after the longest:
@@ -552,7 +571,7 @@ fn next_connect_timeout(timeout: Duration, reason: &str) -> Duration {
 
 /// Opens a gRPC channel. Returns it with the IP address and the port of its other end, or a sentence for the log.
 async fn open<N: Network>(
-    network: N,
+    dialer: Dialer<N>,
     address: &str,
     timeout: Duration,
 ) -> Result<(Channel, String), String> {
@@ -565,11 +584,11 @@ async fn open<N: Network>(
     let remote = Arc::new(OnceLock::new());
     let reached = Arc::clone(&remote);
     let connector = tower::service_fn(move |_| {
-        let network = network.clone();
+        let dialer = dialer.clone();
         let target = target.clone();
         let reached = Arc::clone(&reached);
         async move {
-            let stream = dial(network, &target).await?;
+            let stream = dialer.dial(&target).await?;
             reached.get_or_init(|| stream.peer_name());
             Fallible::Ok(TokioIo::new(stream))
         }

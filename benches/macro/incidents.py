@@ -106,6 +106,16 @@ class Stage:
             self.probes[host].append((time.monotonic(), is_ready))
             time.sleep(0.25)
 
+    def elections(self, host):
+        """Returns the elections that a node has seen. Handovers do not count."""
+        def fetch():
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", HTTP_PORT, timeout=10)) as web:
+                web.request("GET", "/metrics")
+                return web.getresponse().read().decode()
+
+        with concurrent.futures.ThreadPoolExecutor(1, initializer=self.enter, initargs=(host,)) as pool:
+            return int(re.search(r"^shardforge_elections_total (\d+)", pool.submit(fetch).result(), re.M)[1])
+
     def sql(self, host, text, code=0):
         return self.cluster.client(host, "psql", "-Atc", text, code=code)
 
@@ -145,7 +155,9 @@ class Stage:
         """Judges the time of a block. The nodes other than the victim may pause for `pause` seconds."""
         hosts = sorted(HOSTS, key=lambda host: (host != victim, host != self.leader))
         began, before, raised = time.monotonic(), changes_of_leaders(self.cluster), self.cluster.logged("alarm: ")
+        earlier_elections = self.elections(hosts[-1])
         yield
+        elections = self.elections(hosts[-1]) - earlier_elections
         ended, after = time.monotonic(), changes_of_leaders(self.cluster)
         status = self.cluster.operate("status", at=hosts[-1], code=None)
         alarms = sorted({re.sub(r"\bs\d+", "s*", alarm) for alarm in re.findall("ALARM (.*)", status)})
@@ -156,11 +168,11 @@ class Stage:
         false_readiness = [longest_gap(began, times + refused, ended) for times, refused in zip(commits, refusals)]
         errors = collections.Counter(state for at, state in self.load.errors if began < at < ended)
         self.figures |= {"nodes": hosts, "seconds": round(ended - began), "commits": list(map(len, commits)), "pause_s": pauses, "ready_in_pause_s": false_readiness}
-        self.figures |= {"unready_probes": list(map(len, refusals)), "errors": errors, "new_terms": terms, "handover_attempts": handovers}
+        self.figures |= {"unready_probes": list(map(len, refusals)), "errors": errors, "new_terms": terms, "elections": elections, "handover_attempts": handovers}
         self.figures |= {"raised_alarms": self.cluster.logged("alarm: ") - raised, "open_alarms": alarms}
         self.expect(all(each <= pause for host, each in zip(hosts, pauses) if host != victim), f"a healthy node pauses for more than {pause} s")
         self.expect(max(false_readiness) <= FALSE_READINESS_MAX, "a node is ready, but commits nothing")
-        self.expect(may_elect or terms <= handovers, "there are needless elections")
+        self.expect(may_elect or not elections, "there are needless elections")
         self.expect(alarms or not needs_alarm, "no alarm is open at the end")
 
     def finish(self):
@@ -226,12 +238,13 @@ def distant_leader(stage):
 def lost_large_packets(stage):
     """A wrong MTU silently drops the leader's packets above 1,400 bytes, while a client writes some wide rows (kubernetes/kubeadm 1353)."""
     stage.faults.host, stage.faults.packet_bytes = stage.leader, 1400
-    with stage.watch(stage.leader, may_elect=True, needs_alarm=True):
+    with stage.watch(stage.leader, may_elect=True):
         began, refused = time.monotonic(), []
         while time.monotonic() - began < 20:
             refused.append(stage.fill(stage.follower, 4 * len(refused), 4))
             time.sleep(1)
     stage.figures["wide_writes"] = collections.Counter(error or "done" for error in refused)
+    stage.expect(not any(refused[-5:]), "wide rows cannot be written")
     stage.faults.host = 0
 
 

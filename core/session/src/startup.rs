@@ -21,12 +21,7 @@ use shardforge_sql::protocol::{ClientReply, ClientRequest, NoticeSeverity, Scram
 impl Session {
     /// Runs the start-up from the first message to the first ReadyForQuery.
     pub(crate) async fn start_up(&mut self, entrance: Entrance) -> Flow {
-        let deadline = self.services.clock.now().mono + self.services.server.borrow().login_timeout;
-        let clock = self.services.clock.clone();
-        match clock.timeout_at(deadline, self.admit(&entrance)).await {
-            Ok(admitted) => admitted?,
-            Err(_) => return Err(End::Quietly), // as PostgreSQL: no word to a silent client
-        }
+        self.admit(&entrance).await?;
         if self.observed.is_hidden {
             self.ready();
             return Ok(());
@@ -34,14 +29,20 @@ impl Session {
         self.greet()
     }
 
+    /// Runs the login. Its time limit is for the client, and does not count the wait for the catalog. As in PostgreSQL, a
+    /// silent client gets no error.
     async fn admit(&mut self, entrance: &Entrance) -> Flow {
-        let (user, database, parameters) = match self.first_message().await? {
+        let clock = self.services.clock.clone();
+        let deadline = clock.now().mono + self.services.server.borrow().login_timeout;
+        let first = clock.timeout_at(deadline, self.first_message()).await;
+        let (user, database, parameters) = match first.map_err(|_| End::Quietly)?? {
             ClientRequest::Startup { user, database, parameters } => (user, database, parameters),
             ClientRequest::ProtocolViolation(what) => return Err(violation(&what)),
             ClientRequest::Cancel { .. } | ClientRequest::Terminate => return Err(End::Quietly),
             _ => return Err(violation("expected a start-up message")),
         };
 
+        let time_left = deadline.since(clock.now().mono);
         let state = match entrance {
             Entrance::Connection(_) => self.instance.login_catalog().await,
             // The node may have begun to drain since the login of the call.
@@ -52,8 +53,10 @@ impl Session {
             }
         };
         let LoginCatalog { catalog, is_stale } = state.map_err(End::Fatal)?;
+        let login = self.log_in(&catalog, entrance, user, database, parameters);
+        let outcome = clock.timeout_at(clock.now().mono + time_left, login).await;
         // The level may come from the defaults of the role. An error of a stale catalog may be wrong, so the client tries elsewhere.
-        match self.log_in(&catalog, entrance, user, database, parameters).await {
+        match outcome.map_err(|_| End::Quietly)? {
             current if !is_stale => current,
             Ok(()) if !self.default_modes().allows_stale => Err(End::Fatal(no_majority())),
             Err(End::Fatal(error)) => {

@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
 use super::pgwire::LOGIN_DEADLINE;
 use crate::machine::descriptors::Descriptors;
@@ -22,6 +23,36 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
 /// The first byte of a TLS handshake.
 pub(crate) const TLS_RECORD: u8 = 22;
+
+/// A port waits for a free descriptor in steps of this time, and at most so long in each period.
+const PATIENCE_STEP: Duration = Duration::from_millis(2);
+const PATIENCE_MAX: Duration = Duration::from_secs(3);
+const PATIENCE_PERIOD: Duration = Duration::from_secs(30);
+
+/// The time for which a port may leave new connections in the queue of the system.
+///
+/// It suffices for the burst of logins after a failover. A flood of silent connections uses it up, so it cannot block the port.
+#[derive(Default)]
+pub(crate) struct Patience {
+    period_began: Option<Instant>,
+    used: Duration,
+}
+
+impl Patience {
+    /// Waits for one step. Returns `false` at once if no time is left.
+    async fn wait(&mut self) -> bool {
+        let began = Instant::now();
+        if self.period_began.is_none_or(|since| PATIENCE_PERIOD <= began - since) {
+            *self = Self { period_began: Some(began), used: Duration::ZERO };
+        }
+        let has_time = self.used < PATIENCE_MAX;
+        if has_time {
+            tokio::time::sleep(PATIENCE_STEP).await;
+            self.used += began.elapsed();
+        }
+        has_time
+    }
+}
 
 /// How clients are admitted.
 #[derive(Clone)]
@@ -63,10 +94,21 @@ impl Admission {
     }
 
     /// Counts a new connection of a port that has `open` ones. A full port accepts it too, so that the client gets an error.
-    pub(crate) async fn enter(&self, port: Port, open: usize, address: &str) -> Arc<Visit> {
-        let is_surplus = self.is_full(port, open);
+    ///
+    /// Without a free descriptor it waits for the running logins while the port has patience, and else displaces one of them.
+    pub(crate) async fn enter(
+        &self,
+        port: Port,
+        open: impl Fn() -> usize,
+        address: &str,
+        patience: &mut Patience,
+    ) -> Arc<Visit> {
         let spare = self.descriptors.strangers_max();
-        if self.logins_max(port) + spare <= open && spare <= self.strangers.count(port) {
+        let lacks_descriptor =
+            || spare <= self.strangers.count(port) && self.logins_max(port) + spare <= open();
+        while lacks_descriptor() && patience.wait().await {}
+        let is_surplus = self.is_full(port, open());
+        if lacks_descriptor() {
             self.strangers.displace(port);
             // The displaced connection frees its file descriptor.
             tokio::task::yield_now().await;

@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 pub use super::admission::Admission;
-use super::admission::Negotiated;
+use super::admission::{Negotiated, Patience};
 use super::connection::{Connection, Event, Login, UNSENT_BYTES_MAX};
 use super::scram::{Scram, Step};
 use crate::config::is_loopback;
@@ -79,6 +79,8 @@ pub async fn serve<L: Listener>(
 ) {
     // Each connection holds a clone, so a reference count is the number of connections of a cell.
     let open = Vec::from_iter((0..=cells.queues.len()).map(|_| Arc::new(admission.clone())));
+    let counts = || open.iter().map(|cell_admission| Arc::strong_count(cell_admission) - 1);
+    let mut patience = Patience::default();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -93,11 +95,10 @@ pub async fn serve<L: Listener>(
             }
         };
         node_handle.metrics().connections.inc();
-        let counts =
-            Vec::from_iter(open.iter().map(|cell_admission| Arc::strong_count(cell_admission) - 1));
-        let cell = place_connection(&counts, cells.direct_max).0;
+        let visit =
+            admission.enter(Port::Sql, || counts().sum(), &stream.peer_name(), &mut patience).await;
+        let cell = place_connection(&Vec::from_iter(counts()), cells.direct_max).0;
         let place = Arc::clone(&open[cell]);
-        let visit = admission.enter(Port::Sql, counts.iter().sum(), &stream.peer_name()).await;
         if cell == 0 {
             spawn_client(stream, &node_handle, place, &visit);
             continue;
@@ -243,19 +244,8 @@ impl Client {
         self.connection.finish(LINGER).await;
     }
 
-    /// Runs the login. Returns whether it succeeded.
-    async fn log_in(&mut self, deadline: Instant) -> bool {
-        match timeout_at(deadline, self.log_in_without_deadline()).await {
-            Ok(admitted) => admitted,
-            Err(_) => {
-                let error = SqlError::new(sqlstate::INVALID_AUTHORIZATION, "login timed out");
-                self.refuse(error);
-                false
-            }
-        }
-    }
-
-    async fn log_in_without_deadline(&mut self) -> bool {
+    /// Runs the login. Returns whether it succeeded. The deadline is for the client, so it moves while the session works.
+    async fn log_in(&mut self, mut deadline: Instant) -> bool {
         loop {
             // Act on the state of the login, which the session's replies change.
             match self.connection.login() {
@@ -288,7 +278,17 @@ impl Client {
                 }
             }
             // Wait for more bytes, or for the next decision of the session.
-            match self.connection.event(&mut self.buffer, !undecided).await {
+            let began = Instant::now();
+            let next = self.connection.event(&mut self.buffer, !undecided);
+            let event = if undecided { Ok(next.await) } else { timeout_at(deadline, next).await };
+            if undecided {
+                deadline += began.elapsed();
+            }
+            let Ok(event) = event else {
+                self.refuse(SqlError::new(sqlstate::INVALID_AUTHORIZATION, "login timed out"));
+                return false;
+            };
+            match event {
                 Event::Read | Event::LoginChanged | Event::Drained(_) | Event::Backlogged => {}
                 Event::Finished | Event::Ended | Event::Closed => return false,
             }

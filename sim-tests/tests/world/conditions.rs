@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_core::storage::port::Family;
 use shardforge_io_sim::conditions::{Conditions, LinkCondition, MachineCondition};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
@@ -14,8 +15,13 @@ use crate::puppet::Puppet;
 const ADAPTED: Duration = Duration::from_secs(15);
 
 fn cluster() -> World {
+    cluster_with(|_| ())
+}
+
+fn cluster_with(configure: impl FnOnce(&mut Cluster)) -> World {
     let mut cluster = Cluster { real_times: true, ..Cluster::of(3) };
     cluster.config.initial_shard_count = 4;
+    configure(&mut cluster);
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     execute(&mut world, &["CREATE TABLE t (id serial PRIMARY KEY)"]);
@@ -110,6 +116,107 @@ fn a_failover_takes_time_in_proportion_to_the_present_distance() {
     adapt_to(world, Conditions::default());
     let near = failover(world);
     assert!(near < Duration::from_secs(1), "{near:?}");
+}
+
+/// Returns how many terms each shard begins until it has replaced a distant leader.
+fn terms_of_a_distant_failover() -> Vec<u64> {
+    let world = &mut cluster_with(|cluster| cluster.config.initial_shard_count = 16);
+    adapt_to(world, distant(world, 150));
+    write_everywhere(world, 1);
+    let [leader, follower, _] = leader_first(world);
+    let status = |world: &World| world.hosts()[&follower].node.as_ref().unwrap().raft_status();
+    let led =
+        status(world).into_iter().filter(|(shard, _)| world.leader_of(*shard) == Some(leader));
+    let mut waiting = Vec::from_iter(led.map(|(shard, status)| (shard, status.term)));
+    // This wakes all groups. The followers of a quiet leader stand one after the other.
+    Puppet::at(world, leader.machine_number())
+        .run(world, "INSERT INTO t SELECT generate_series(1000, 1200)");
+    inject(world, Fault::Crash(leader, Duration::from_hours(1)));
+    let mut terms = Vec::new();
+    for _ in 0..1_000 {
+        world.run_for(Duration::from_millis(10));
+        for (shard, now) in
+            status(world).into_iter().filter(|(shard, _)| world.leader_of(*shard).is_some())
+        {
+            let elected = waiting.extract_if(.., |(waiter, _)| *waiter == shard);
+            terms.extend(elected.map(|(_, term)| now.term - term));
+        }
+    }
+    assert!(waiting.is_empty() && 8 <= terms.len(), "{waiting:?} {terms:?}");
+    terms
+}
+
+#[test]
+fn distant_followers_do_not_split_their_votes() {
+    let terms = terms_of_a_distant_failover();
+    assert!(terms.iter().all(|terms| *terms == 1), "{terms:?}");
+}
+
+/// Returns the time in which a follower gets 3 MB of snapshots at 500 kB/s, and the longest time for which it is not ready.
+fn narrow_catch_up() -> [Duration; 2] {
+    let world = &mut cluster_with(|cluster| {
+        cluster.config.log_keep_entries = 5;
+        cluster.config.tuning.log_flush_entries = 5;
+    });
+    execute(world, &["CREATE TABLE wide (id serial PRIMARY KEY, filler text)"]);
+    let [leader, follower, _] = leader_first(world);
+    world.net.partition(&world.ids(), &[follower]);
+    let session = Puppet::at(world, leader.machine_number());
+    for _ in 0..150 {
+        session.run(
+            world,
+            "INSERT INTO wide (filler) SELECT repeat('x', 2000) FROM generate_series(1, 10)",
+        );
+    }
+    world.run_for(Duration::from_secs(5));
+
+    let mut conditions = distant(world, 2);
+    conditions.links.retain(|(from, to), _| follower == *from || follower == *to);
+    conditions.links.values_mut().for_each(|link| link.per_kib = Duration::from_millis(2));
+    world.set_conditions(conditions);
+    world.net.heal();
+    let checksums = |world: &World, node: NodeId| {
+        let stores = &world.hosts()[&node].stores;
+        [1, 2, 3, 4].map(|shard| Some(stores.store(ShardId(shard)).ok()?.checksum(&[Family::Data])))
+    };
+    let began = world.now();
+    let mut ready_at = began;
+    let mut longest_unready = Duration::ZERO;
+    while checksums(world, follower) != checksums(world, leader)
+        && world.now().since(began) < 4 * ADAPTED
+    {
+        world.run_for(Duration::from_millis(100));
+        longest_unready = longest_unready.max(world.now().since(ready_at));
+        if world.hosts()[&follower].serving {
+            ready_at = world.now();
+        }
+    }
+    [world.now().since(began), longest_unready]
+}
+
+#[test]
+fn snapshots_neither_waste_nor_block_a_narrow_link() {
+    let [time, unready] = narrow_catch_up();
+    // The link needs 6 s for the bytes.
+    assert!((6..10).contains(&time.as_secs()) && unready.as_secs() < 2, "{time:?} {unready:?}");
+}
+
+fn slow_login() -> String {
+    let world = &mut cluster_with(|cluster| {
+        cluster.config.tuning.sql.login_timeout = Duration::from_secs(1)
+    });
+    adapt_to(world, distant(world, 300));
+    let [leader, follower, _] = leader_first(world);
+    Puppet::at(world, leader.machine_number()).run(world, "CREATE TABLE unknown_to_others (k int)");
+    let mut conditions = distant(world, 300);
+    conditions.machines.values_mut().for_each(|machine| machine.read = Duration::from_millis(500));
+    world.set_conditions(conditions);
+    Puppet::log_in(world, follower.machine_number(), &[]).1
+}
+
+#[test]
+fn the_time_for_a_login_does_not_count_a_slow_catalog() {
+    assert_eq!(slow_login(), "connected");
 }
 
 #[test]

@@ -37,7 +37,7 @@ knobs! {
     /// Longest time between two copies of a request of a transfer.
     transfer_pause_max: Duration = 2_000, 100..=2_000, rounds 4;
     /// The first and smallest window of the transfers to a peer, in bytes.
-    transfer_window_min: usize = 64 << 10, 16_000..=64 << 10;
+    transfer_window_min: usize = 16 << 10, 16_000..=64 << 10;
     /// The largest window of the transfers to a peer, in bytes.
     transfer_window_max: usize = 16 << 20, 64 << 10..=1 << 20;
     /// The window of the transfers to a peer shrinks if a chunk waits longer in a queue.

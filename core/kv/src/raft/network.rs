@@ -75,7 +75,7 @@ pub(super) struct Asked {
     answer: oneshot::Sender<Answer>,
 }
 
-/// What this replica must remember of a request until its reply.
+/// What this replica keeps of a request until its reply.
 #[derive(Clone, Copy, PartialEq)]
 enum Purpose {
     /// The reply gives a promise, which counts from the time of sending.

@@ -150,7 +150,7 @@ impl Client {
         {
             let length = bytes.len();
             assert!(length <= limit::SNAPSHOT_CHUNK_BYTES, "a chunk exceeds its maximum size");
-            let reservation = window.reserve(length).await;
+            let in_flight = window.reserve(length).await;
             let sent = peers.step.now().mono;
             let chunk = RaftRequest::SnapshotChunk { transfer, number, bytes };
             let wait = wait + 2 * window.expected_delay();
@@ -158,7 +158,7 @@ impl Client {
                 self.ask_on(peers.next_id(), chunk, wait, knob::transfer_silence_max(), |_| ())
                     .await?,
             )?;
-            reservation.acknowledged(peers.step.now().mono.since(sent));
+            in_flight.acknowledged(peers.step.now().mono.since(sent));
             sending.note(|transfer| transfer.status.sent_bytes += length as u64);
             number += 1;
         }

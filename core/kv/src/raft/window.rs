@@ -26,7 +26,7 @@ pub(super) struct TransferWindow {
 }
 
 /// Bytes of a window that a chunk occupies. They are freed when this is dropped.
-pub(super) struct Reservation<'a> {
+pub(super) struct ChunkInFlight<'a> {
     window: &'a TransferWindow,
     bytes: usize,
 }
@@ -52,13 +52,13 @@ impl TransferWindow {
     }
 
     /// Waits until a chunk fits. Any chunk fits into an empty window.
-    pub(super) async fn reserve(&self, bytes: usize) -> Reservation<'_> {
+    pub(super) async fn reserve(&self, bytes: usize) -> ChunkInFlight<'_> {
         let _turn = self.turn.lock().await;
         let fits = |in_flight: &usize| *in_flight == 0 || in_flight + bytes <= self.bytes.get();
         // This window holds the sender, so the channel stays open.
         let _ = self.in_flight.subscribe().wait_for(fits).await;
         self.change_in_flight(|in_flight| in_flight + bytes);
-        Reservation { window: self, bytes }
+        ChunkInFlight { window: self, bytes }
     }
 
     fn change_in_flight(&self, change: impl FnOnce(usize) -> usize) {
@@ -69,7 +69,7 @@ impl TransferWindow {
     }
 }
 
-impl Reservation<'_> {
+impl ChunkInFlight<'_> {
     /// Adapts the window to the time that the chunk has taken.
     pub(super) fn acknowledged(self, delay: Duration) {
         let window = self.window;
@@ -82,7 +82,7 @@ impl Reservation<'_> {
     }
 }
 
-impl Drop for Reservation<'_> {
+impl Drop for ChunkInFlight<'_> {
     fn drop(&mut self) {
         self.window.change_in_flight(|in_flight| in_flight - self.bytes);
     }

@@ -7,6 +7,8 @@
 
 use std::cell::Cell;
 
+use crate::limit;
+
 /// The owner of allocated memory. The default is that of the node itself, whose memory is not counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct HeapAccount(pub u16);
@@ -38,6 +40,14 @@ impl HeapAccount {
         let _restore = Restore(CURRENT.replace(self));
         work()
     }
+}
+
+/// Whether a statement, a session or a connection may hold so many bytes on a node that has [`HeapMeter::scarce_bytes`].
+///
+/// Each gets only a part of the free memory. So the largest ones fail first, and many together cannot take all of it.
+pub fn may_hold(bytes: usize, scarce_bytes: impl FnOnce() -> Option<usize>) -> bool {
+    bytes <= limit::HELD_BYTES_MIN
+        || scarce_bytes().is_none_or(|free_bytes| bytes <= free_bytes / limit::FREE_MEMORY_PARTS)
 }
 
 /// The shell's count of the memory of each account.

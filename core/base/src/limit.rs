@@ -93,6 +93,10 @@ pub const QUERY_MEMORY_MAX: usize = 256 << 20;
 pub const STATEMENT_HEAP_MAX: usize = 512 << 20;
 /// Memory that the allocator may count for a statement even if the node has none left, in bytes. It is one sample of that count.
 pub const STATEMENT_HEAP_MIN: usize = 256 << 10;
+/// Memory that a session, and the buffers of its connection, may keep even if the node has none left, in bytes.
+pub const HELD_BYTES_MIN: usize = 32 << 10;
+/// While a node is short of memory, one holder gets one of so many parts of the rest.
+pub const FREE_MEMORY_PARTS: usize = 16;
 /// Memory of the parsed and planned routines that a catalog keeps, in bytes.
 pub const COMPILED_BYTES_MAX: usize = 128 << 20;
 /// Channels of a session from which on it cannot run LISTEN.

@@ -121,6 +121,7 @@ impl Session {
         let now = instance.services.clock.now().wall;
         let activity = Activity::new(Rc::clone(&advisory), now);
         let no_database = DatabaseDescriptor::default();
+        let objects = Rc::new(SessionObjects::new(instance.services.config.heap.clone()));
         Self {
             services: Rc::clone(&instance.services),
             instance,
@@ -146,7 +147,7 @@ impl Session {
             advisory,
             activity,
             listener: Rc::default(),
-            objects: Rc::default(),
+            objects,
             observed: Observation::default(),
             replication: None,
             info: RefCell::default(),

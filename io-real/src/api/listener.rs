@@ -26,7 +26,7 @@ use super::hangup::WatchedStream;
 use super::link::{Backlog, Link};
 use super::{bulk, grpc, guard, history, http};
 use crate::config::is_loopback;
-use crate::front::{Patience, TLS_RECORD};
+use crate::front::{TLS_RECORD, WaitBudget};
 use crate::ports::{AnyStream, ByteStream, Listener};
 use crate::repeated;
 use crate::security::Fallible;
@@ -59,7 +59,7 @@ pub(crate) async fn serve<L: Listener>(
     let mut open = Connections::new();
     let admission = &gateway.admission;
     let backlog = Backlog::new(admission.unsent_bytes_max);
-    let mut patience = Patience::default();
+    let mut wait_budget = WaitBudget::default();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -86,7 +86,8 @@ pub(crate) async fn serve<L: Listener>(
             tokio::task::yield_now().await;
         }
         let running = || open.iter().filter(|(_, task)| !task.is_finished()).count();
-        let visit = admission.enter(Port::Api, running, &stream.peer_name(), &mut patience).await;
+        let visit =
+            admission.enter(Port::Api, running, &stream.peer_name(), &mut wait_budget).await;
         let link = Link::new(Arc::clone(&backlog), Arc::clone(&visit));
         let served = connection(
             Examined::metered(stream, &visit),

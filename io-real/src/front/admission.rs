@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::heap::may_hold;
 use shardforge_core::base::limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
@@ -25,33 +26,41 @@ const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
 pub(crate) const TLS_RECORD: u8 = 22;
 
 /// A port waits for a free descriptor in steps of this time, and at most so long in each period.
-const PATIENCE_STEP: Duration = Duration::from_millis(2);
-const PATIENCE_MAX: Duration = Duration::from_secs(3);
-const PATIENCE_PERIOD: Duration = Duration::from_secs(30);
+const WAIT_STEP: Duration = Duration::from_millis(2);
+const WAIT_MAX: Duration = Duration::from_secs(3);
+const WAIT_PERIOD: Duration = Duration::from_secs(30);
 
 /// The time for which a port may leave new connections in the queue of the system.
 ///
 /// It suffices for the burst of logins after a failover. A flood of silent connections uses it up, so it cannot block the port.
 #[derive(Default)]
-pub(crate) struct Patience {
+pub(crate) struct WaitBudget {
     period_began: Option<Instant>,
     used: Duration,
 }
 
-impl Patience {
+impl WaitBudget {
     /// Waits for one step. Returns `false` at once if no time is left.
     async fn wait(&mut self) -> bool {
         let began = Instant::now();
-        if self.period_began.is_none_or(|since| PATIENCE_PERIOD <= began - since) {
+        if self.period_began.is_none_or(|since| WAIT_PERIOD <= began - since) {
             *self = Self { period_began: Some(began), used: Duration::ZERO };
         }
-        let has_time = self.used < PATIENCE_MAX;
+        let has_time = self.used < WAIT_MAX;
         if has_time {
-            tokio::time::sleep(PATIENCE_STEP).await;
+            tokio::time::sleep(WAIT_STEP).await;
             self.used += began.elapsed();
+        } else {
+            // The time returns only after the flood.
+            self.period_began = Some(began);
         }
         has_time
     }
+}
+
+fn out_of_memory() -> SqlError {
+    SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory")
+        .detail("The node is near cluster.memory_size.")
 }
 
 /// How clients are admitted.
@@ -95,18 +104,18 @@ impl Admission {
 
     /// Counts a new connection of a port that has `open` ones. A full port accepts it too, so that the client gets an error.
     ///
-    /// Without a free descriptor it waits for the running logins while the port has patience, and else displaces one of them.
+    /// Without a free descriptor it waits for the running logins within the budget of the port, and else displaces one of them.
     pub(crate) async fn enter(
         &self,
         port: Port,
         open: impl Fn() -> usize,
         address: &str,
-        patience: &mut Patience,
+        wait_budget: &mut WaitBudget,
     ) -> Arc<Visit> {
         let spare = self.descriptors.strangers_max();
         let lacks_descriptor =
             || spare <= self.strangers.count(port) && self.logins_max(port) + spare <= open();
-        while lacks_descriptor() && patience.wait().await {}
+        while lacks_descriptor() && wait_budget.wait().await {}
         let is_surplus = self.is_full(port, open());
         if lacks_descriptor() {
             self.strangers.displace(port);
@@ -129,16 +138,12 @@ impl Admission {
                 SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
             return Err(error.detail("The node has no file descriptor for a further client."));
         }
-        self.check_memory(1)
+        if self.memory.scarce_bytes() == Some(0) { Err(out_of_memory()) } else { Ok(()) }
     }
 
-    /// Fails with 53200 if the node is short of memory, and has less than `bytes` left.
+    /// Fails with 53200 if the node is too short of memory for buffers of this size.
     pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), SqlError> {
-        if self.memory.scarce_bytes().is_some_and(|free_bytes| free_bytes < bytes) {
-            let error = SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory");
-            return Err(error.detail("The node has reached cluster.memory_size."));
-        }
-        Ok(())
+        if may_hold(bytes, || self.memory.scarce_bytes()) { Ok(()) } else { Err(out_of_memory()) }
     }
 
     /// Starts TLS if the client asks for it. Reads no byte beyond the request, so no plain byte can pass as an

@@ -91,6 +91,6 @@ async fn show_readiness(State(shown): State<Shown>) -> impl IntoResponse {
     if *shown.serving.borrow() {
         (StatusCode::OK, "ready\n")
     } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "not serving SQL\n")
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready: see `shardforge status`\n")
     }
 }

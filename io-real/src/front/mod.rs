@@ -12,4 +12,4 @@ pub use sessions::Sessions;
 
 #[cfg(test)]
 mod tests;
-pub(crate) use admission::{Patience, TLS_RECORD};
+pub(crate) use admission::{TLS_RECORD, WaitBudget};

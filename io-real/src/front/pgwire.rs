@@ -19,6 +19,7 @@ use bytes::BytesMut;
 use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::SessionId;
+use shardforge_core::base::limit::HELD_BYTES_MIN;
 use shardforge_core::node::cells::place_connection;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
@@ -27,7 +28,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 pub use super::admission::Admission;
-use super::admission::{Negotiated, Patience};
+use super::admission::{Negotiated, WaitBudget};
 use super::connection::{Connection, Event, Login, UNSENT_BYTES_MAX};
 use super::scram::{Scram, Step};
 use crate::config::is_loopback;
@@ -46,6 +47,8 @@ const LINGER: Duration = Duration::from_secs(5);
 const SENDING_PAUSE: Duration = Duration::from_millis(200);
 /// Interval for detecting a reset by a client that is not read from.
 const RESET_CHECK: Duration = Duration::from_millis(250);
+/// How often a connection with large buffers checks that the node can afford them.
+const BUFFERS_CHECK: Duration = Duration::from_secs(1);
 /// The most messages of one client handled before other clients get their turn.
 const MESSAGES_PER_TURN: usize = 64;
 /// Pause before the next check whether a busy session takes more requests.
@@ -80,7 +83,7 @@ pub async fn serve<L: Listener>(
     // Each connection holds a clone, so a reference count is the number of connections of a cell.
     let open = Vec::from_iter((0..=cells.queues.len()).map(|_| Arc::new(admission.clone())));
     let counts = || open.iter().map(|cell_admission| Arc::strong_count(cell_admission) - 1);
-    let mut patience = Patience::default();
+    let mut wait_budget = WaitBudget::default();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -95,8 +98,9 @@ pub async fn serve<L: Listener>(
             }
         };
         node_handle.metrics().connections.inc();
-        let visit =
-            admission.enter(Port::Sql, || counts().sum(), &stream.peer_name(), &mut patience).await;
+        let visit = admission
+            .enter(Port::Sql, || counts().sum(), &stream.peer_name(), &mut wait_budget)
+            .await;
         let cell = place_connection(&Vec::from_iter(counts()), cells.direct_max).0;
         let place = Arc::clone(&open[cell]);
         if cell == 0 {
@@ -360,11 +364,19 @@ impl Client {
     async fn converse(&mut self) {
         loop {
             self.take_requests().await;
-            if let Err(error) = self.check_buffers() {
+            let buffered_bytes = self.buffer.len() + self.connection.unsent_bytes();
+            if let Err(error) = self.admission.check_memory(buffered_bytes) {
                 return self.drop_buffers(error);
             }
             let held = self.buffer.len();
-            match self.next_event().await {
+            let event = if buffered_bytes <= HELD_BYTES_MIN {
+                self.next_event().await
+            } else {
+                // The memory may become scarce while the client is silent.
+                let next = tokio::time::timeout(BUFFERS_CHECK, self.next_event()).await;
+                next.unwrap_or(Event::Backlogged)
+            };
+            match event {
                 Event::Read => {
                     let received = self.buffer.len().saturating_sub(held);
                     self.node_handle.metrics().client_received_bytes.inc_by(received as u64);
@@ -379,12 +391,6 @@ impl Client {
                 Event::Ended | Event::Closed => return,
             }
         }
-    }
-
-    /// As for a statement, large buffers can hold only as much as a node that is short of memory still has free.
-    fn check_buffers(&self) -> Result<(), SqlError> {
-        let bytes = self.buffer.len() + self.connection.unsent_bytes();
-        if bytes <= 2 * UNSENT_BYTES_MAX { Ok(()) } else { self.admission.check_memory(bytes) }
     }
 
     /// Frees both buffers before the connection ends. The client gets the error unless a reply is cut off.

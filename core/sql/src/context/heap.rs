@@ -3,7 +3,7 @@
 //! The limit is checked where a statement pauses or waits, so it ends the statement as a timeout does. The count
 //! begins with the first check. Most statements end before it, and their allocations then cost nothing more.
 //!
-//! While the node is short of memory, a statement can hold only as much as is still free. So the largest one ends first.
+//! While the node is short of memory, a statement can hold only a part of what is still free. So the largest one ends first.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use std::task::Poll;
 use super::server::ServerSettings;
 use super::services::Services;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::heap::{HeapAccount, HeapMeter};
+use shardforge_base::heap::{HeapAccount, HeapMeter, may_hold};
 use shardforge_base::limit;
 
 /// The account of a session or of a request. Dropping it closes the account.
@@ -71,7 +71,7 @@ impl HeapLimit {
             _ if self.bytes_max() < held_bytes => {
                 format!("A statement can hold at most {} bytes.", self.bytes_max())
             }
-            Some(free_bytes) if free_bytes < held_bytes => {
+            Some(free_bytes) if !may_hold(held_bytes, || Some(free_bytes)) => {
                 format!(
                     "The statement holds {held_bytes} bytes, and the node has {free_bytes} left."
                 )

@@ -4,11 +4,13 @@ use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use super::audit::SessionAudit;
 use super::current_row::CursorTracking;
 use futures_util::future::LocalBoxFuture;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::heap::{HeapMeter, may_hold};
 use shardforge_base::limit;
 use shardforge_base::time::Wall;
 use shardforge_parser::ast::FetchDirection;
@@ -65,6 +67,7 @@ pub trait PortalCursor {
 #[derive(Debug, Default)]
 pub struct SessionObjects {
     pub audit: Rc<SessionAudit>,
+    heap: Option<Arc<dyn HeapMeter>>,
     /// The OIDs of the indexes that the session builds after the commit of its statement.
     pub index_jobs: RefCell<Vec<u32>>,
     /// Whether the running statement is recorded in the descriptor of its table.
@@ -100,6 +103,11 @@ fn lines<T>(list: &RefCell<Vec<Weak<T>>>) -> Vec<Rc<T>> {
 }
 
 impl SessionObjects {
+    /// Creates the empty lists of a session. `heap` reports whether its node is short of memory.
+    pub fn new(heap: Option<Arc<dyn HeapMeter>>) -> Self {
+        Self { heap, ..Self::default() }
+    }
+
     pub fn add_prepared(&self, line: PreparedLine) -> Rc<PreparedLine> {
         add(&self.prepared, line)
     }
@@ -146,7 +154,7 @@ impl KeptMemory {
     ///
     /// # Errors
     ///
-    /// 53200 if the session keeps too much.
+    /// 53200 if the session keeps too much, for its quota or for the free memory of the node.
     pub fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
         let total = self.objects.kept_bytes.get() + bytes;
         if limit::SESSION_MEMORY_MAX < total {
@@ -154,6 +162,11 @@ impl KeptMemory {
                 "The prepared statements, portals, cursors and savepoints of a session can use at most {} bytes.",
                 limit::SESSION_MEMORY_MAX
             );
+            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
+        }
+        if !may_hold(total, || self.objects.heap.as_ref()?.scarce_bytes()) {
+            let detail =
+                format!("The session would keep {total} bytes, and the node is short of memory.");
             return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
         }
         self.objects.kept_bytes.set(total);

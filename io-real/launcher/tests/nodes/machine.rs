@@ -101,3 +101,22 @@ fn unread_replies_and_unfinished_messages_end_before_the_memory_does() {
         until(|| node.ask("select 1") == "1");
     }
 }
+
+#[test]
+fn prepared_statements_of_many_sessions_leave_memory_for_others() {
+    let cluster = insecure(1, "cluster.memory_size = '192MB'");
+    let node = &cluster.nodes[0];
+    let text = "x".repeat(100_000);
+    let mut sessions = [(); 8].map(|()| node.session("postgres"));
+    for session in &mut sessions {
+        // These statements are within the quota of a session.
+        let mut answers =
+            (0..500).map(|at| session.ask(&format!("prepare s{at} as select '{text}'")));
+        answers
+            .find(|answer| answer.starts_with("ERROR"))
+            .iter()
+            .for_each(|error| error.assert_has("53200"));
+    }
+    sessions[7].ask(&format!("prepare last as select '{text}{text}'")).assert_has("53200");
+    assert_eq!(node.ask("select 1"), "1");
+}

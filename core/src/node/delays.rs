@@ -57,14 +57,16 @@ pub(super) fn adapt(shared: &Rc<Shared>) {
     let rounds = with_syncs(shared, &health, round_trips.clone());
     let quorum_round = time_for_quorum(shared, &rounds);
 
-    // Leaders follow the distance alone. The losses of equal links differ by chance, and would move them again and again.
+    // Leaders follow the distance alone.
     let mut distances = round_trips.clone();
     for (id, round_trip) in &mut distances {
         let distance = shared.membership.borrow().peers[id].link.distance();
         *round_trip = distance.unwrap_or(*round_trip);
     }
+    distances.insert(shared.me(), Duration::ZERO);
     health.connection = Connection {
-        quorum_round: time_for_quorum(shared, &with_syncs(shared, &health, distances)),
+        quorum_round,
+        quorum_distance: time_for_quorum(shared, &distances),
         cut_links,
         transactions_per_s: shared.leaders.rate.get(),
     };
@@ -98,7 +100,7 @@ fn end_period(shared: &Shared) {
     let export = |what, delay| shared.outbox.push(Effect::Count(Counted::Delay(what, delay)));
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
         peer.link.round_trip.end_period();
-        export(MeasuredDelay::Link(*id), peer.link.round_trip.usual());
+        export(MeasuredDelay::Link(*id), peer.link.shown_round_trip());
     }
     let mut health = shared.recovery.health.borrow_mut();
     health.sync_delay.end_period();

@@ -44,6 +44,9 @@ pub(super) struct PeerLink {
     /// The last round trips, the newest first.
     samples: VecDeque<Duration>,
     pub(super) route: PeerRoute,
+    /// The node that passes on copies of the small frames, because the last ping has no answer yet. Without them the
+    /// heartbeats would pause until the link counts as cut, and this node would lose its locks.
+    standby: Option<NodeId>,
     /// When the direct link was given up.
     cut_since: Option<Mono>,
     /// When the newest answered ping was sent.
@@ -56,6 +59,11 @@ impl PeerLink {
     /// Returns the round trip without losses and stalls, if the direct link is in use.
     pub(super) fn distance(&self) -> Option<Duration> {
         self.samples.iter().min().copied().filter(|_| self.route == PeerRoute::Direct)
+    }
+
+    /// Returns the usual round trip, or the time without an answer if the link is cut.
+    pub(super) fn shown_round_trip(&self) -> Duration {
+        if self.is_cut() { self.silence() } else { self.round_trip.usual() }
     }
 
     /// Whether a ping was answered recently. A link stops being offered to others before its owner gives it up. So no
@@ -99,7 +107,7 @@ pub(super) fn answered(shared: &Shared, from: NodeId, incarnation: Incarnation, 
 }
 
 fn send_directly(shared: &Shared, to: NodeId, message: &PeerMessage) {
-    if relay_of(shared, to).is_none() {
+    if relay_of(shared, to).or_else(|| standby_of(shared, to)).is_none() {
         return shared.send(to, message);
     }
     let frame = shared.frame(to, vec![message.encode()]);
@@ -112,6 +120,10 @@ pub(super) fn relay_of(shared: &Shared, to: NodeId) -> Option<NodeId> {
         PeerRoute::Through(relay) => Some(relay),
         PeerRoute::Direct | PeerRoute::Missing => None,
     }
+}
+
+fn standby_of(shared: &Shared, to: NodeId) -> Option<NodeId> {
+    shared.membership.borrow().peers.get(&to)?.link.standby
 }
 
 /// Returns the expected round trips of the direct links that work.
@@ -129,11 +141,17 @@ pub(super) fn choose_routes(shared: &Shared) -> BTreeMap<NodeId, Duration> {
     let mut round_trips = direct.clone();
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
         // The present relay stays while it works, because a change reorders messages.
-        let detours = direct.iter().filter_map(|(relay, first_leg)| {
-            let second_leg = health.peer(*relay)?.links.get(id)?;
-            Some((peer.link.route != PeerRoute::Through(*relay), *first_leg + *second_leg, *relay))
-        });
-        let route = match peer.link.is_cut().then(|| detours.min()) {
+        let detours =
+            direct.iter().filter(|(relay, _)| *relay != id).filter_map(|(relay, first_leg)| {
+                let second_leg = health.peer(*relay)?.links.get(id)?;
+                Some((
+                    peer.link.route != PeerRoute::Through(*relay),
+                    *first_leg + *second_leg,
+                    *relay,
+                ))
+            });
+        let detour = (0 < peer.link.silent_beats).then(|| detours.min()).flatten();
+        let route = match peer.link.is_cut().then_some(detour) {
             None => PeerRoute::Direct,
             Some(None) => PeerRoute::Missing,
             Some(Some((_, round_trip, relay))) => {
@@ -147,6 +165,7 @@ pub(super) fn choose_routes(shared: &Shared) -> BTreeMap<NodeId, Duration> {
             shared.log(LogLevel::Info, format!("messages for {id} pass through {relay}"));
         }
         peer.link.route = route;
+        peer.link.standby = detour.map(|(.., relay)| relay).filter(|_| route == PeerRoute::Direct);
         peer.link.silent_beats = peer.link.silent_beats.saturating_add(1);
         peer.link.cut_since =
             (route != PeerRoute::Direct).then(|| peer.link.cut_since.unwrap_or(now));
@@ -172,20 +191,31 @@ pub(super) fn lasting_cuts(shared: &Shared) -> Vec<PeerRoute> {
 pub(super) fn flush(shared: &Shared) {
     while let Some((to, messages)) = shared.outbox.take_messages() {
         let relay = relay_of(shared, to);
+        let standby = standby_of(shared, to);
         for messages in frame::split(messages) {
             let frame = shared.frame(to, messages);
-            shared.outbox.push(match relay {
-                None => Effect::SendPeerMessage { to, frame },
-                Some(relay) => {
-                    shardforge_kv::mark!(FrameRelayed);
-                    let PeerFrame { number, messages, .. } = frame;
-                    let wrapped = PeerMessage::Relay(to, RelayedFrame { number, messages });
-                    let frame = shared.frame(relay, vec![wrapped.encode()]);
-                    Effect::SendPeerMessage { to: relay, frame }
-                }
-            });
+            if let Some(relay) = relay {
+                send_through(shared, relay, frame);
+                continue;
+            }
+            // The receiver drops the later one of two frames with the same number.
+            let is_small = |_: &NodeId| {
+                frame.messages.iter().map(|message| message.len()).sum::<usize>()
+                    <= knob::standby_bytes_max()
+            };
+            if let Some(standby) = standby.filter(is_small) {
+                send_through(shared, standby, frame.clone());
+            }
+            shared.outbox.push(Effect::SendPeerMessage { to, frame });
         }
     }
+}
+
+fn send_through(shared: &Shared, relay: NodeId, PeerFrame { to, number, messages, .. }: PeerFrame) {
+    shardforge_kv::mark!(FrameRelayed);
+    let wrapped = PeerMessage::Relay(to, RelayedFrame { number, messages });
+    let frame = shared.frame(relay, vec![wrapped.encode()]);
+    shared.outbox.push(Effect::SendPeerMessage { to: relay, frame });
 }
 
 /// Passes a frame of one peer on to another one. A frame has at most one relay.

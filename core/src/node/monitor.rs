@@ -184,7 +184,7 @@ fn report(shared: &Shared) -> HealthReport {
         .collect();
     HealthReport {
         space: space_level(shared),
-        delay: health.delay(),
+        delay: health.reported_delay(),
         was_slow: health.was_slow(shared.step.now().mono),
         replicas,
         revision: shared.topology().revision,
@@ -239,14 +239,18 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
         source.set_lacks_majority(!system.has_majority(is_live));
     }
     if !topology.shards.values().all(|shard| shard.has_majority(is_live)) {
-        problems.insert(Problem::NoQuorum, no_majority().into_fields().message);
+        let remedy = "start the missing nodes, or check the network";
+        let cause = no_majority().into_fields().message;
+        problems.insert(Problem::NoQuorum, format!("{cause}: {remedy}"));
     }
 
     // A transaction begins with a request to the leader of the system shard.
     let is_silent = |at| knob::ready_silence_max() < now.since(at);
     let has_peers = !shared.membership.borrow().peers.is_empty();
     if has_peers && shared.recovery.leader_answered_at.get().is_some_and(is_silent) {
-        let context = format!("no leader of {SYSTEM_SHARD} answers: see `shardforge status`");
+        let context = format!(
+            "no leader of {SYSTEM_SHARD} answers: start the missing nodes, or check the network"
+        );
         problems.insert(Problem::NoLeader, context);
     } else if let Some(shard) = shard_out_of_reach(shared, topology) {
         let context = format!("no route leads to the leader of {shard}: check the network");
@@ -279,7 +283,9 @@ fn link_problem(id: NodeId, peer: &Peer) -> Option<(Problem, String)> {
     Some(match peer.link.route {
         _ if peer.breaker.is_open() => (
             Problem::Unreachable(id),
-            format!("{id} does not answer, its circuit breaker is open: start it, or {remedy}"),
+            format!(
+                "{id} does not answer, its circuit breaker is open: check that {id} runs, and {remedy}"
+            ),
         ),
         PeerRoute::Missing => {
             (Problem::Unreachable(id), format!("{id} sends messages, but answers none: {remedy}"))
@@ -447,6 +453,9 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
     let members = host.group.members();
     // During a change of members there are two sets of voters. The new leader must be in both.
     let is_voter = |id: &NodeId| members.membership.voters.iter().all(|set| set.contains(id));
+    let lacks_route = || links::lasting_cuts(shared).contains(&PeerRoute::Missing);
+    let topology = shared.topology();
+    let target = topology.shards.get(&host.shard).map(|record| &record.target().voters);
     let candidates = health.peers().filter(|(id, _)| is_voter(id)).filter_map(|(id, peer)| {
         // The peer needs a complete log (`is_trusted`) and an intact store.
         peer.replicas
@@ -458,8 +467,12 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
             // A repair clears `is_damaged`, but a leader that has served in this term needs a new term to serve again.
             _ if condition.is_damaged() || !condition.may_serve_in(term) => "has a damaged store",
             true if shared.draining.get() => "is shutting down",
+            // A replica that is about to move would hand the leadership back.
+            true if target.is_some_and(|voters| !voters.contains(&id)) => return None,
             true if is_full => "has a full disk",
             true if health.is_slower_than(peer) && !peer.was_slow => "is slow",
+            // A relay costs less than a slow leader.
+            true if health.is_faster_than(peer) && !lacks_route() => return None,
             // The peer may have a cut link too, and then counts as slow.
             true if peer.connection.cut_links < health.connection.cut_links => "has a cut link",
             true if health.connection.is_worse_than(peer.connection) && !peer.was_slow => {

@@ -203,7 +203,7 @@ fn snapshots_neither_waste_nor_block_a_narrow_link() {
 
 fn slow_login() -> String {
     let world = &mut cluster_with(|cluster| {
-        cluster.config.tuning.sql.login_timeout = Duration::from_secs(1)
+        cluster.config.tuning.sql.login_timeout = Duration::from_millis(100)
     });
     adapt_to(world, distant(world, 300));
     let [leader, follower, _] = leader_first(world);
@@ -232,13 +232,13 @@ fn one_distant_node_does_not_keep_the_leaderships() {
 /// Returns whether two nodes have read without a quorum at the same time, after both followers have restarted.
 fn do_leases_overlap() -> bool {
     let world = &mut cluster();
-    adapt_to(world, distant(world, 300));
+    adapt_to(world, distant(world, 600));
     let [leader, followers @ ..] = leader_first(world);
     let isolation = followers.map(|follower| [(leader, follower), (follower, leader)]).concat();
     world.set_conditions(cut(world, &isolation));
     followers.into_iter().for_each(|follower| inject(world, Fault::Kill(follower, Duration::ZERO)));
     let mut readers = Vec::new();
-    for _ in 0..500 {
+    for _ in 0..1_000 {
         world.run_for(Duration::from_millis(10));
         let reads = |id: &&NodeId| {
             let host = &world.hosts()[id];
@@ -248,7 +248,7 @@ fn do_leases_overlap() -> bool {
         readers.push(world.ids().iter().filter(reads).count());
     }
     assert_eq!(
-        [readers[0], readers[499]],
+        [readers[0], readers[999]],
         [1, 1],
         "the old leader reads first, and a new one last"
     );
@@ -279,6 +279,27 @@ fn a_cut_link_is_bypassed_and_the_third_node_leads() {
         assert_eq!(leader_first(world)[0], third);
         adapt_to(world, Conditions::default());
         assert!(!has_alarm(world, follower, ""));
+    }
+}
+
+#[test]
+fn a_cut_link_costs_no_lock() {
+    for round_trip_ms in [0, 60] {
+        let world = &mut cluster();
+        adapt_to(world, distant(world, round_trip_ms));
+        let [leader, follower, _] = leader_first(world);
+        let sessions = [1, 2, 3].map(|machine| Puppet::at(world, machine));
+        for (key, session) in sessions.iter().enumerate() {
+            assert_eq!(session.ask(world, &format!("SELECT pg_try_advisory_lock({key})")), "t");
+        }
+        let mut conditions = distant(world, round_trip_ms);
+        for link in [(leader, follower), (follower, leader)] {
+            conditions.links.entry(link).or_default().is_cut = true;
+        }
+        adapt_to(world, conditions);
+        for (key, session) in sessions.iter().enumerate() {
+            assert_eq!(session.ask(world, &format!("SELECT pg_advisory_unlock({key})")), "t");
+        }
     }
 }
 

@@ -430,6 +430,8 @@ knobs! {
     delay_period: Duration = 900, 400..=900;
     /// A link is given up if no ping was answered for so long.
     link_silence_max: Duration = 1_500, 1_500..=3_000, rounds 4;
+    /// Until then, frames of up to so many bytes also take the route through a third node.
+    standby_bytes_max: usize = 16 << 10, 100..=16 << 10;
     /// A longer round trip raises an alarm.
     link_slow_above: Duration = 500, 100..=500;
     /// A longer sync or read raises an alarm.

@@ -112,6 +112,8 @@ pub struct ReplicaHealth {
 pub struct Connection {
     /// The time in which a majority of each of its groups answers an append.
     pub quorum_round: Duration,
+    /// The same without syncs, losses and stalls. Those of equal nodes differ by chance, and would move leaders again and again.
+    pub quorum_distance: Duration,
     /// The number of running peers that it reaches only through a third node. One that it does not reach counts twice.
     pub cut_links: u32,
     /// The number of transactions that it begins in a second.
@@ -127,7 +129,7 @@ impl Connection {
     /// Whether another node should lead instead: it has fewer cut links, or is much nearer to a majority. A distant node with
     /// most clients is still the best leader for them.
     pub fn is_worse_than(self, other: Self) -> bool {
-        let is_distant = is_much_longer(self.quorum_round, other.quorum_round);
+        let is_distant = is_much_longer(self.quorum_distance, other.quorum_distance);
         other.cut_links < self.cut_links
             || other.cut_links == self.cut_links && is_distant && !self.has_the_clients_of(other)
     }
@@ -142,7 +144,7 @@ fn is_much_longer(delay: Duration, other: Duration) -> bool {
 pub struct HealthReport {
     /// How full its disk is.
     pub space: SpaceLevel,
-    /// The usual wait for its log or its thread.
+    /// The wait for its log or its thread that most of the recent periods have not exceeded.
     pub delay: Duration,
     /// It has been slow or badly connected recently.
     pub was_slow: bool,
@@ -231,9 +233,24 @@ impl HealthChecker {
 
     /// The delay that most of the recent periods have reached.
     pub fn delay(&self) -> Duration {
+        self.sorted_delays()[2]
+    }
+
+    /// The delay for the reports. It is an upper estimate, so that equal nodes do not seem different by chance.
+    pub fn reported_delay(&self) -> Duration {
+        self.sorted_delays()[TICKS - 3]
+    }
+
+    fn sorted_delays(&self) -> [Duration; TICKS] {
         let mut delays = self.delays;
         delays.sort_unstable();
-        delays[2]
+        delays
+    }
+
+    /// Whether a peer is much slower than this node. As a leader it would lose its term to faster followers.
+    pub fn is_faster_than(&self, peer: &HealthReport) -> bool {
+        let local_delay = self.reported_delay().max(self.sync_delay.expected());
+        is_much_longer(peer.delay.max(peer.sync_delay), local_delay)
     }
 
     /// Whether this node is much slower than a peer.

@@ -25,6 +25,8 @@ struct Bound(u64, u32);
 const SETTLING: Bound = Bound(40, 30);
 const WINDOW: Bound = Bound(20, 30);
 const STATEMENT: Bound = Bound(2, 30);
+/// Only simulations switch the leases off. A leader then confirms its term up to three times for one request.
+const STATEMENT_WITHOUT_LEASES: Bound = Bound(2, 60);
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const PROBE_PAUSE: Duration = Duration::from_millis(300);
@@ -160,6 +162,8 @@ fn watch(world: &mut World, probes: &[(NodeId, Rc<RefCell<Observed>>)]) -> Resul
     let conditions = world.conditions().clone();
     let began = world.now();
     let first_terms = terms(world);
+    let has_leases = world.hosts().values().all(|host| host.config.lease_reads);
+    let statement = if has_leases { STATEMENT } else { STATEMENT_WITHOUT_LEASES };
     while world.now().since(began) < WINDOW.under(&conditions) {
         world.run_for(LOOK_EVERY);
         if let Some((shard, term)) =
@@ -178,7 +182,7 @@ fn watch(world: &mut World, probes: &[(NodeId, Rc<RefCell<Observed>>)]) -> Resul
                 return Err(format!("at {node}, {what}"));
             }
             let pause = world.now().since(*succeeded_at);
-            if STATEMENT.under(&conditions) < pause {
+            if statement.under(&conditions) < pause {
                 return Err(format!("no statement at {node} succeeds for {pause:?}"));
             }
         }

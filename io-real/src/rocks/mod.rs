@@ -25,6 +25,7 @@ mod ingest;
 mod memtables;
 mod open_files;
 mod options;
+mod pool;
 mod readers;
 mod snapshot;
 mod store;

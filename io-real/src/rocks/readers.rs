@@ -1,7 +1,7 @@
 //! The readers: threads that wait for the disk in place of the storage cell and of the writing thread.
 //!
 //! A read first runs on its caller's thread, and ends at the first block that is not in memory. The caller then takes a
-//! snapshot, and a reader repeats the read on it. Threads start when all others are busy, and end when they are idle.
+//! snapshot, and a reader repeats the read on it.
 //!
 //! # Invariants
 //!
@@ -10,42 +10,65 @@
 //! * The queue needs no bound of its own: a task of the core waits for each read, and a read has at most [`PARTS_MAX`] jobs.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
-use std::{io, thread};
+use std::time::Instant;
 
 use shardforge_core::base::id::Token;
 use shardforge_core::storage::port::{ReadReply, ReadRequest, StorageError, StorageEvent};
 use shardforge_core::storage::provisional::FilteredRead;
 use shardforge_core::storage::versioned::answer;
-use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::environment::from_memory;
+use super::pool::{ElasticPool, PoolJob};
 use super::store::RocksStore;
 use crate::metrics::Durations;
 use crate::workers::Report;
 
-/// The most reads that wait for the disk at the same time. With 1 ms for each, that allows 128,000 in a second.
-const THREADS_MAX: usize = 128;
 /// The most threads that one request takes.
 const PARTS_MAX: usize = 32;
-const IDLE_MAX: Duration = Duration::from_secs(10);
+/// If more of the last 32 attempts have missed, only one read of keys in [`ATTEMPT_EVERY`] is attempted.
+const MISSES_MAX: u32 = 24;
+const ATTEMPT_EVERY: u32 = 8;
 
 type ReadResult = Result<ReadReply, StorageError>;
 
-/// Owns the threads. They are the blocking threads of a runtime that has no other tasks.
+/// Owns the threads.
 pub(super) struct ReaderPool {
-    runtime: Option<Runtime>,
     pub(super) handle: Readers,
 }
 
 /// Starts reads from any thread.
 #[derive(Clone)]
 pub(super) struct Readers {
-    threads: Handle,
+    threads: Arc<ElasticPool>,
     report: Report,
+    forecast: Arc<MissForecast>,
     pub(super) times: Durations,
+}
+
+/// Predicts whether a read of keys needs the disk. An attempt that misses costs its caller as much as a read.
+#[derive(Default)]
+struct MissForecast {
+    /// One bit for each of the last attempts. It is set for a miss.
+    misses: AtomicU32,
+    requests: AtomicU32,
+}
+
+impl MissForecast {
+    /// Whether the next read should go to the readers at once. Some reads are still attempted, to notice a change.
+    fn skips_attempt(&self) -> bool {
+        MISSES_MAX < self.misses.load(Relaxed).count_ones()
+            && !self.requests.fetch_add(1, Relaxed).is_multiple_of(ATTEMPT_EVERY)
+    }
+
+    /// Records an attempt. Of two at the same time one may be lost.
+    fn record(&self, has_missed: bool) {
+        self.misses.store(self.misses.load(Relaxed) << 1 | u32::from(has_missed), Relaxed);
+    }
 }
 
 /// A read that has missed. The job that finishes its last part reports the answer.
@@ -59,30 +82,23 @@ struct LateRead {
 
 impl ReaderPool {
     pub(super) fn start(report: Report) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread()
-            .thread_name("reader")
-            .max_blocking_threads(THREADS_MAX)
-            .thread_keep_alive(IDLE_MAX)
-            .build()?;
-        let threads = runtime.handle().clone();
-        let handle = Readers { threads, report, times: Durations::default() };
-        Ok(Self { runtime: Some(runtime), handle })
+        let threads = ElasticPool::start("reader")?;
+        let forecast = Arc::default();
+        Ok(Self { handle: Readers { threads, report, forecast, times: Durations::default() } })
     }
 
     /// Drops the waiting jobs, and waits for the running ones.
     pub(super) fn close(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            // tokio refuses this wait on the thread of another runtime.
-            thread::scope(|scope| drop(scope.spawn(move || drop(runtime))));
-        }
+        self.handle.threads.close();
     }
 
     /// Keeps all threads busy until the caller waits for the result.
     #[cfg(test)]
     pub(super) fn occupy(&self) -> Arc<std::sync::Barrier> {
+        use super::pool::THREADS_MAX;
         let gate = Arc::new(std::sync::Barrier::new(THREADS_MAX + 1));
         for gate in std::iter::repeat_n(Arc::clone(&gate), THREADS_MAX) {
-            self.handle.threads.spawn_blocking(move || gate.wait());
+            self.handle.threads.run([Box::new(move || _ = gate.wait()) as PoolJob]);
         }
         gate
     }
@@ -102,7 +118,12 @@ impl Readers {
         store: &RocksStore,
         request: ReadRequest,
     ) -> Option<StorageEvent> {
-        let reply = from_memory(|| answer(store, &request));
+        let is_point = matches!(request, ReadRequest::VersionsAt { .. });
+        let is_hopeless = is_point && self.forecast.skips_attempt();
+        let reply = if is_hopeless { None } else { from_memory(|| answer(store, &request)) };
+        if is_point && !is_hopeless {
+            self.forecast.record(reply.is_none());
+        }
         if reply.is_none() {
             self.read_later(token, store, request);
         }
@@ -111,37 +132,29 @@ impl Readers {
 
     /// Lets the threads read the present state of a store.
     pub(super) fn read_later(&self, token: Token, store: &RocksStore, request: ReadRequest) {
-        let began = Instant::now();
-        let store = store.pinned();
-        let readers = self.clone();
-        self.threads.spawn_blocking(move || {
-            let parts = divide(request).into_iter().map(|part| (part, OnceLock::new())).collect();
-            LateRead { token, began, store, parts, readers }.run();
+        let read = Arc::new(LateRead {
+            token,
+            began: Instant::now(),
+            store: store.pinned(),
+            parts: divide(request).into_iter().map(|part| (part, OnceLock::new())).collect(),
+            readers: self.clone(),
         });
+        // The jobs own all handles, so one of them is the last owner.
+        let count = read.parts.len();
+        let handles = std::iter::repeat_n(read, count).enumerate();
+        let jobs = handles.map(|(at, read)| Box::new(move || read.finish_part(at)) as PoolJob);
+        self.threads.run(jobs);
     }
 
     /// Reports the size of a store. That needs a lock which RocksDB can hold while it uses the disk.
     pub(super) fn measure(&self, token: Token, store: RocksStore) {
         let report = Arc::clone(&self.report);
-        self.threads.spawn_blocking(move || report(StorageEvent::Measured(token, store.bytes())));
+        let job = move || report(StorageEvent::Measured(token, store.bytes()));
+        self.threads.run([Box::new(job) as PoolJob]);
     }
 }
 
 impl LateRead {
-    /// Reads the parts that are in memory, and starts a job for each other one. This thread waits for the first part.
-    fn run(self) {
-        let read = Arc::new(self);
-        for (at, (part, reply)) in read.parts.iter().enumerate().skip(1) {
-            if let Some(found) = from_memory(|| read.answer(part)) {
-                reply.get_or_init(|| found);
-            } else {
-                let shared = Arc::clone(&read);
-                read.readers.threads.spawn_blocking(move || shared.finish_part(at));
-            }
-        }
-        read.finish_part(0);
-    }
-
     fn finish_part(self: Arc<Self>, at: usize) {
         let (part, reply) = &self.parts[at];
         reply.get_or_init(|| self.answer(part));

@@ -145,9 +145,11 @@ impl World {
             Fault::Degrade(id, Degradation::Store(..)) => Some(*id),
             _ => None,
         });
-        // A node refuses to start if both its log and its vote file may have lost a vote.
-        if plan.classes.iter().any(|class| FaultClass::PARTS.contains(class))
-            && let Some(host) = plan.log_victim().and_then(|id| self.hosts.get_mut(&id))
+        // A node refuses to start if both its log and its vote file may have lost a vote. That is likely only with slow syncs.
+        let has_parts = plan.classes.iter().any(|class| FaultClass::PARTS.contains(class));
+        if let Some(id) = plan.log_victim()
+            && (has_parts || !self.conditions.machine(id).sync.is_zero())
+            && let Some(host) = self.hosts.get_mut(&id)
         {
             host.disk.keeps_votes_whole = true;
         }

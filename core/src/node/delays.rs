@@ -2,7 +2,7 @@
 //!
 //! * The *round* of a peer is the time for an append to it: a round trip, and a sync there.
 //! * The *quorum round* is the time in which a majority of each local group answers. It stretches leases and elections. So a
-//!   slow minority delays no failover, and a slow leader loses its term to the others.
+//!   slow minority delays no failover, and a slow leader loses its term to the others. The round trip to a leader counts too.
 //! * The *request round* is the time for a request to the slowest leader. It lengthens the timeouts of the knobs.
 //!
 //! # Invariants
@@ -72,8 +72,6 @@ pub(super) fn adapt(shared: &Rc<Shared>) {
     };
 
     // A request travels to a leader, which reads and then needs its quorum.
-    let is_leader =
-        |report: &HealthReport| report.replicas.values().any(|replica| replica.led_term.is_some());
     let leaders = health.peers().filter(|(_, report)| is_leader(report));
     let service = leaders
         .map(|(_, report)| report.connection.quorum_round + report.read_delay)
@@ -81,13 +79,31 @@ pub(super) fn adapt(shared: &Rc<Shared>) {
     let farthest = round_trips.values().max().copied().unwrap_or_default();
     let request_round_ms = (farthest + service).min(knob::round_max()).as_millis();
     shared.step.set_round_ms((request_round_ms - request_round_ms % ROUND_STEP_MS) as u32);
+    let lossy_round_trip = round_trip_with_losses(shared, &health);
     drop(health);
 
     let configured = GroupConfig::lease_of(shared.config.election_timeout_ms);
-    let lease = configured.max(knob::lease_rounds() * quorum_round);
+    let lease = configured.max(knob::lease_rounds() * quorum_round.max(lossy_round_trip));
     shared.step.set_slowdown(configured, lease);
     shared.delays.timing.rounds.replace(rounds);
     record_promise(shared, lease);
+}
+
+fn is_leader(report: &HealthReport) -> bool {
+    report.replicas.values().any(|replica| replica.led_term.is_some())
+}
+
+/// Returns the round trip to a quorum and to each leader, with repeated losses. These count in full, but only up to a limit. So a
+/// leader with lossy links keeps its term, and a stalling one loses it.
+fn round_trip_with_losses(shared: &Shared, health: &HealthChecker) -> Duration {
+    let mut round_trips = BTreeMap::from([(shared.me(), Duration::ZERO)]);
+    for (id, peer) in &shared.membership.borrow().peers {
+        let limit = peer.link.distance().map(|distance| distance + knob::link_jitter_max());
+        round_trips.extend(limit.map(|limit| (*id, peer.link.round_trip.repeated().min(limit))));
+    }
+    let leaders = health.peers().filter(|(_, report)| is_leader(report));
+    let to_leaders = leaders.filter_map(|(id, _)| round_trips.get(&id).copied());
+    to_leaders.fold(time_for_quorum(shared, &round_trips), Duration::max).min(knob::round_max())
 }
 
 /// Ends the period of the estimates if it is over, and exports them.
@@ -105,6 +121,7 @@ fn end_period(shared: &Shared) {
     let mut health = shared.recovery.health.borrow_mut();
     health.sync_delay.end_period();
     health.read_delay.end_period();
+    health.stall_delay.end_period();
     export(MeasuredDelay::Sync, health.sync_delay.usual());
     export(MeasuredDelay::Read, health.read_delay.usual());
     let configured = Duration::from_millis(shared.config.election_timeout_ms);

@@ -184,7 +184,7 @@ fn report(shared: &Shared) -> HealthReport {
         .collect();
     HealthReport {
         space: space_level(shared),
-        delay: health.reported_delay(),
+        delay: health.stall_delay.expected(),
         was_slow: health.was_slow(shared.step.now().mono),
         replicas,
         revision: shared.topology().revision,

@@ -283,6 +283,65 @@ fn a_cut_link_is_bypassed_and_the_third_node_leads() {
 }
 
 #[test]
+fn a_schema_change_that_has_lost_its_locks_commits_on_a_slow_disk() {
+    let world = &mut cluster();
+    let machine = MachineCondition { read: Duration::from_millis(100), ..Default::default() };
+    adapt_to(world, Conditions::uniform(&world.ids(), LinkCondition::default(), machine));
+    let [leader, follower, _] = leader_first(world);
+    let session = Puppet::at(world, follower.machine_number());
+    session.run(world, "BEGIN; CREATE TABLE u (k int PRIMARY KEY)");
+    inject(world, Fault::Kill(leader, Duration::ZERO));
+    world.run_for(ADAPTED);
+
+    // The nodes take timestamps meanwhile. Each of them pushes a commit that takes longer than the oracle's hold.
+    let began = world.now();
+    session.run(world, "COMMIT");
+    assert!(world.now().since(began) < Duration::from_secs(2));
+}
+
+/// Returns whether the leader keeps its term if its links are silent for so long, after shorter delays like those of lost frames.
+fn outlasts_a_silence(silence_ms: u64) -> bool {
+    let world = &mut cluster();
+    let [leader, ..] = leader_first(world);
+    let terms = sum_of_terms(world);
+    let mut delay_links = |link, ms| {
+        // A quiet group has other timeouts.
+        write_everywhere(world, 1);
+        let mut conditions = Conditions::uniform(&world.ids(), link, Default::default());
+        conditions.links.retain(|(from, to), _| [from, to].contains(&&leader));
+        world.set_conditions(conditions);
+        world.run_for(Duration::from_millis(ms));
+        world.set_conditions(Conditions::default());
+    };
+    for _ in 0..3 {
+        delay_links(
+            LinkCondition { one_way: Duration::from_millis(70), ..Default::default() },
+            400,
+        );
+        delay_links(LinkCondition::default(), 2_300);
+    }
+    delay_links(LinkCondition { is_cut: true, ..Default::default() }, silence_ms);
+    world.run_for(ADAPTED);
+    terms == sum_of_terms(world)
+}
+
+#[test]
+fn the_timeouts_allow_for_repeated_losses_up_to_a_limit() {
+    assert!(outlasts_a_silence(700));
+    assert!(!outlasts_a_silence(2_000));
+}
+
+#[test]
+fn a_pause_below_the_election_timeout_costs_no_term() {
+    let world = &mut cluster();
+    let [leader, ..] = leader_first(world);
+    let terms = sum_of_terms(world);
+    inject(world, Fault::Pause(leader, Duration::from_millis(350)));
+    world.run_for(ADAPTED);
+    assert_eq!(sum_of_terms(world), terms);
+}
+
+#[test]
 fn a_cut_link_costs_no_lock() {
     for round_trip_ms in [0, 60] {
         let world = &mut cluster();

@@ -28,6 +28,8 @@ knobs! {
     quiet_after: Duration = 1_000, 5..=1_000;
     /// A quiet leader wakes up if no quorum has replied for so long. Its node closes a timestamp every second, which takes a round.
     quiet_confirmation_age_max: Duration = 2_000, 200..=5_000, rounds 6;
+    /// A leader has lost its quorum after so many leases without a reply. The followers wait about as long for its messages.
+    pause_after_leases: u32 = 2, 1..=2;
     /// A leader without a quorum pauses for so many leases, and then sends for as long.
     pause_leases: u32 = 3, 3..=6;
     /// A transfer fails after this time without a reply. The follower gets a new snapshot later.
@@ -164,8 +166,10 @@ knobs! {
     outcome_clean_every: Duration = 1_000, 20..=3_000;
     /// Records of committed transactions that one log entry removes.
     outcome_clean_max: usize = 65_536, 64..=1_000;
-    /// Reads of the store for one refresh, so that it ends within the time limit of a request.
+    /// Waits for the store in one refresh, so that it ends within the time limit of a request.
     refresh_reads_max: usize = 160, 1..=8;
+    /// Spans that a refresh searches at the same time.
+    refresh_spans_max: usize = 32, 1..=4;
     /// How long a request waits for a new leader to become ready.
     leader_ready_wait: Duration = 500, 1..=500, rounds 4;
     /// The longest delay of a batch. It is shorter than the time limit of a request.
@@ -432,6 +436,8 @@ knobs! {
     link_silence_max: Duration = 1_500, 1_500..=3_000, rounds 4;
     /// Until then, frames of up to so many bytes also take the route through a third node.
     standby_bytes_max: usize = 16 << 10, 100..=16 << 10;
+    /// Repeated losses and stalls of a link count in full for the lease, up to this time.
+    link_jitter_max: Duration = 120, 10..=120;
     /// A longer round trip raises an alarm.
     link_slow_above: Duration = 500, 100..=500;
     /// A longer sync or read raises an alarm.

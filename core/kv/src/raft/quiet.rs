@@ -128,7 +128,7 @@ impl RaftGroup {
         }
         let since = activity.awake.get().1.max(self.confirmed_at().unwrap_or(Mono::ZERO));
         let lease = self.lease();
-        let late = now.since(since).checked_sub(lease);
+        let late = now.since(since).checked_sub(knob::pause_after_leases() * lease);
         late.is_some_and(|late| {
             (late.as_nanos() / (knob::pause_leases() * lease).as_nanos()).is_multiple_of(2)
         })

@@ -61,7 +61,12 @@ impl DelayEstimate {
 
     /// Returns the delay that timeouts must allow for, at most [`knob::round_max`].
     pub fn expected(&self) -> Duration {
-        self.usual().max(self.second_longest(PERIODS) / STALL_PARTS).min(knob::round_max())
+        self.usual().max(self.repeated() / STALL_PARTS).min(knob::round_max())
+    }
+
+    /// Returns the delay that two of the kept periods have reached.
+    pub fn repeated(&self) -> Duration {
+        self.second_longest(PERIODS)
     }
 
     fn second_longest(&self, periods: usize) -> Duration {

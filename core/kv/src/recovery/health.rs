@@ -144,7 +144,7 @@ fn is_much_longer(delay: Duration, other: Duration) -> bool {
 pub struct HealthReport {
     /// How full its disk is.
     pub space: SpaceLevel,
-    /// The wait for its log or its thread that most of the recent periods have not exceeded.
+    /// The expected wait for its log or its thread.
     pub delay: Duration,
     /// It has been slow or badly connected recently.
     pub was_slow: bool,
@@ -173,6 +173,8 @@ pub struct HealthChecker {
     pub sync_delay: DelayEstimate,
     /// The time of a read from a store.
     pub read_delay: DelayEstimate,
+    /// The wait for the log or the thread. Peers get this upper estimate, so that equal nodes do not seem different by chance.
+    pub stall_delay: DelayEstimate,
     /// The distance and the load of this node.
     pub connection: Connection,
     /// The ticket whose sync is being timed, with the time of its append.
@@ -221,6 +223,7 @@ impl HealthChecker {
         self.last_sync.1 = age.saturating_add(1);
         self.delays.rotate_left(1);
         self.delays[TICKS - 1] = late.max(waiting).max(sum.checked_div(count).unwrap_or(repeated));
+        self.stall_delay.record(self.delays[TICKS - 1]);
         self.stalled_ticks += u32::from(self.timed.is_some() && space < SpaceLevel::Full);
         self.peers.retain(|_, (at, _)| now.since(*at) < knob::health_report_ttl() + late);
         let is_better = |peer: &HealthReport| {
@@ -233,23 +236,14 @@ impl HealthChecker {
 
     /// The delay that most of the recent periods have reached.
     pub fn delay(&self) -> Duration {
-        self.sorted_delays()[2]
-    }
-
-    /// The delay for the reports. It is an upper estimate, so that equal nodes do not seem different by chance.
-    pub fn reported_delay(&self) -> Duration {
-        self.sorted_delays()[TICKS - 3]
-    }
-
-    fn sorted_delays(&self) -> [Duration; TICKS] {
         let mut delays = self.delays;
         delays.sort_unstable();
-        delays
+        delays[2]
     }
 
     /// Whether a peer is much slower than this node. As a leader it would lose its term to faster followers.
     pub fn is_faster_than(&self, peer: &HealthReport) -> bool {
-        let local_delay = self.reported_delay().max(self.sync_delay.expected());
+        let local_delay = self.stall_delay.expected().max(self.sync_delay.expected());
         is_much_longer(peer.delay.max(peer.sync_delay), local_delay)
     }
 

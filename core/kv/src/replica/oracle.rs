@@ -10,6 +10,7 @@
 //! * Every granted timestamp is above all earlier ones, and at or below the replicated limit.
 //! * Timestamps jump only to a time that the clocks of a majority have reached.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::periods::{ClockHistory, ClockPeriod, LARGE_STEP_MS};
@@ -27,6 +28,10 @@ const DEVIATION_MS_MAX: u64 = 1_000;
 const DEVIATION_WAIT: Duration = Duration::from_millis(750);
 /// A running oracle makes a large jump only after so many milliseconds, because a jump cannot be undone.
 const JUMP_WAIT_MS: u64 = 3_600_000;
+/// The hold of a transaction doubles after each one that has expired, at most so often. All other requests wait meanwhile.
+const HOLD_DOUBLINGS_MAX: usize = 2;
+/// Expired holds that are kept.
+const LATE_HOLDERS_MAX: usize = 16;
 
 /// The result of a request for timestamps.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -52,6 +57,8 @@ pub struct Oracle {
     behind_us: i64,
     deviates_since: Option<Mono>,
     hold: Option<(TxnId, Mono)>,
+    /// The transactions of the last holds that have expired, the newest first.
+    late_holders: VecDeque<TxnId>,
 }
 
 impl Oracle {
@@ -78,6 +85,7 @@ impl Oracle {
             behind_us: 0,
             deviates_since: None,
             hold: None,
+            late_holders: VecDeque::new(),
         };
         (oracle, continued_ms.is_none().then_some(ClockPeriod { physical_ms, uptime_ms, clock_ms }))
     }
@@ -156,7 +164,7 @@ impl Oracle {
     }
 
     /// Grants `count` consecutive timestamps, all at or above `at_least`. With `hold`, other requests wait until
-    /// [`Self::release`], for at most [`knob::oracle_hold`].
+    /// [`Self::release`], for at most [`knob::oracle_hold`], or longer in a repeated attempt.
     ///
     /// If the clock has passed the limit after a period without requests, the oracle still grants timestamps below
     /// the limit. Their physical part lags until the limit is raised; [`Self::wants_extension`] requests this.
@@ -170,6 +178,10 @@ impl Oracle {
         if let Some((holder, until)) = self.hold {
             if now.mono < until && hold != Some(holder) {
                 return Granting::Held(until);
+            }
+            if until <= now.mono {
+                self.late_holders.push_front(holder);
+                self.late_holders.truncate(LATE_HOLDERS_MAX);
             }
             self.hold = None;
         }
@@ -187,8 +199,14 @@ impl Oracle {
             return Granting::Extend(Timestamp::from_unix_ms(needed + knob::oracle_ahead_ms()));
         }
         self.last = Timestamp(first.0 + span);
-        self.hold = hold.map(|txn| (txn, now.mono + knob::oracle_hold()));
+        self.hold = hold.map(|txn| (txn, now.mono + self.hold_time(txn)));
         Granting::Granted(first)
+    }
+
+    /// Returns the time of a hold. It grows for a commit whose checks have taken too long, because each attempt would fail alike.
+    fn hold_time(&self, txn: TxnId) -> Duration {
+        let expired_count = self.late_holders.iter().filter(|holder| **holder == txn).count();
+        knob::oracle_hold() * (1 << expired_count.min(HOLD_DOUBLINGS_MAX))
     }
 
     /// Ends the hold of a transaction.
@@ -304,5 +322,15 @@ mod tests {
         assert!(matches!(oracle.grant(at(50, 10_050), 1, zero, None), Granting::Granted(_)));
         oracle.grant(at(51, 10_051), 1, zero, Some(ddl));
         assert!(matches!(oracle.grant(at(101, 10_101), 1, zero, None), Granting::Granted(_)));
+
+        // The hold of that transaction grows up to a limit, and that of another one does not.
+        let mut ms = 101;
+        for (txn, hold_ms) in [(ddl, 100), (ddl, 200), (ddl, 200), (TxnId::default(), 50)] {
+            oracle.grant(at(ms, 10_101), 1, zero, Some(txn));
+            let held = oracle.grant(at(ms, 10_101), 1, zero, None);
+            ms += hold_ms;
+            assert_eq!(held, Granting::Held(at(ms, 0).mono));
+            oracle.extended(Timestamp::from_unix_ms(20_000));
+        }
     }
 }

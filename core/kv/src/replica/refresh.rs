@@ -1,5 +1,7 @@
 //! Refreshes: checks that no other transaction has written what a transaction has read.
 
+use futures_util::future::join_all;
+
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{RefreshBody, RefreshSpan, ShardResponse};
@@ -10,7 +12,6 @@ use crate::storage::port::ReadRequest;
 use crate::storage::provisional::BatchReader;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::Span;
-use shardforge_base::timestamp::Timestamp;
 
 impl Replica {
     pub(super) async fn refresh(&self, body: &RefreshBody) -> Result<ShardResponse, ReplicaError> {
@@ -25,33 +26,48 @@ impl Replica {
                 leader.tscache.raise_span(span, body.to, Some(body.txn));
             }
         }
+
+        // Each pass searches several spans at the same time. They share the versions of one read.
         let mut rest = body.spans.clone();
         for _ in 0..knob::refresh_reads_max() {
-            let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
-            self.wait_for_span(term, &read.span, body.to).await?;
-            let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
-            self.check_age(read.from)?;
-            if has_changed {
-                return Ok(ShardResponse::Refreshed(false));
+            let mut searched = Vec::new();
+            while searched.len() < knob::refresh_spans_max()
+                && let Some(read) = rest.pop()
+            {
+                self.wait_for_span(term, &read.span, body.to).await?;
+                match self.is_unwritten(body.txn, &read) {
+                    true => self.check_age(read.from)?,
+                    false => searched.push(read),
+                }
             }
-            rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
+            if searched.is_empty() {
+                return Ok(ShardResponse::Refreshed(true));
+            }
+            let versions_max = knob::versions_read_max().div_ceil(searched.len());
+            let search = |read| self.search_changes(term, body, read, versions_max);
+            let results = join_all(searched.iter().map(search)).await;
+            for (read, result) in searched.into_iter().zip(results) {
+                let (has_changed, resume) = result?;
+                self.check_age(read.from)?;
+                if has_changed {
+                    return Ok(ShardResponse::Refreshed(false));
+                }
+                rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
+            }
         }
         Ok(ShardResponse::Unsearched(rest))
     }
 
-    /// Searches the first part of a span for a version above the timestamp of its read, up to `up_to`. Returns whether
+    /// Searches the first part of a span for a version above the timestamp of its read, up to that of the refresh. Returns whether
     /// there is one, and the rest of the span.
     async fn search_changes(
         &self,
         term: u64,
-        txn: TxnId,
+        body: &RefreshBody,
         read: &RefreshSpan,
-        up_to: Timestamp,
+        versions_max: usize,
     ) -> Result<(bool, Option<Span>), ReplicaError> {
-        if self.is_unwritten(txn, read) {
-            return Ok((false, None));
-        }
-        let versions_max = knob::versions_read_max();
+        let RefreshBody { txn, to: up_to, .. } = *body;
         let family = family_of(read.index_ref.index);
         let span = read.span.clone();
         let after = read.from;

@@ -225,7 +225,7 @@ pub(super) struct DefinitionLock {
     /// The only version of the catalog into which the transaction may commit.
     pub(super) required: Option<u64>,
     pub(super) token: LockToken,
-    /// The timestamp of the transaction at that time.
+    /// The timestamp of the transaction at that time, or a later one up to which the catalog was found unchanged.
     pub(super) from: Timestamp,
     /// Returns the keys of the catalog.
     pub(super) spans: fn() -> Vec<(IndexRef, Span)>,

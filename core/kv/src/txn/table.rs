@@ -267,8 +267,13 @@ impl Transaction {
             return Ok(true);
         }
         // Another schema change may have taken the lost locks, and relies on them.
-        Ok(self.try_common_lock(LockMode::Exclusive).await?.is_some()
-            && self.is_catalog_unchanged(first, grant.first).await?)
+        let holds = self.try_common_lock(LockMode::Exclusive).await?.is_some()
+            && self.is_catalog_unchanged(first, grant.first).await?;
+        // The next attempt then needs no search, so it fits into the oracle's hold.
+        if holds && let Some(first) = &mut self.state.borrow_mut().locked_tables.definitions {
+            first.from = first.from.max(grant.first);
+        }
+        Ok(holds)
     }
 
     /// Fails if the transaction has lost the locks of its tables, and has read definitions that others have changed since.

@@ -155,10 +155,22 @@ impl Conditions {
 
     /// Whether a node has a link that works in both directions.
     pub fn is_connected(&self, node: NodeId) -> bool {
-        let works = |direction| self.links.get(&direction).is_none_or(|link| !link.is_cut);
         let mut others = self.machines.keys().filter(|other| **other != node);
-        self.machines.len() <= 1
-            || others.any(|other| works((node, *other)) && works((*other, node)))
+        self.machines.len() <= 1 || others.any(|other| self.are_linked(node, *other))
+    }
+
+    /// Whether each two nodes reach each other, directly or through a third one.
+    pub fn has_all_routes(&self) -> bool {
+        // A node counts as linked with itself.
+        self.links.keys().all(|(from, to)| {
+            let mut relays = self.machines.keys();
+            relays.any(|relay| self.are_linked(*from, *relay) && self.are_linked(*relay, *to))
+        })
+    }
+
+    fn are_linked(&self, node: NodeId, other: NodeId) -> bool {
+        let works = |direction| self.links.get(&direction).is_none_or(|link| !link.is_cut);
+        works((node, other)) && works((other, node))
     }
 
     /// Returns the time of the slowest round: a round trip, a wait for a sync and the sync, a read, and two stops of a

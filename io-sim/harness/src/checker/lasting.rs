@@ -124,7 +124,7 @@ impl ClientScript for Probe {
 pub fn check(world: &mut World) -> Result<(), Violation> {
     let conditions = world.conditions().clone();
     // A replica that has lost data may need all others for its recovery. Until then it does not count for a majority.
-    if has_lost_data(world) && !world.ids().into_iter().all(|node| conditions.is_connected(node)) {
+    if has_lost_data(world) && !conditions.has_all_routes() {
         world.set_conditions(conditions.uncut());
         world.run_for(SETTLING.under(&conditions));
         world.set_conditions(conditions.clone());

@@ -63,7 +63,9 @@ pub(super) fn adapt(shared: &Rc<Shared>) {
         let distance = shared.membership.borrow().peers[id].link.distance();
         *round_trip = distance.unwrap_or(*round_trip);
     }
-    distances.insert(shared.me(), Duration::ZERO);
+    // A node that has just started has no groups yet. It must not seem nearer than any quorum can be.
+    let nearest = distances.values().min().copied().unwrap_or_default();
+    distances.insert(shared.me(), nearest);
     health.connection = Connection {
         quorum_round,
         quorum_distance: time_for_quorum(shared, &distances),
@@ -104,6 +106,14 @@ fn round_trip_with_losses(shared: &Shared, health: &HealthChecker) -> Duration {
     let leaders = health.peers().filter(|(_, report)| is_leader(report));
     let to_leaders = leaders.filter_map(|(id, _)| round_trips.get(&id).copied());
     to_leaders.fold(time_for_quorum(shared, &round_trips), Duration::max).min(knob::round_max())
+}
+
+/// Returns the connection for the reports. A node without a measured link must not attract the leaders.
+pub(super) fn reported_connection(health: &HealthChecker) -> Connection {
+    match health.connection.quorum_distance.is_zero() {
+        true => Connection { quorum_distance: knob::round_max(), ..health.connection },
+        false => health.connection,
+    }
 }
 
 /// Ends the period of the estimates if it is over, and exports them.

@@ -189,7 +189,7 @@ fn report(shared: &Shared) -> HealthReport {
         replicas,
         revision: shared.topology().revision,
         version_max: shared.config.version_max,
-        connection: health.connection,
+        connection: super::delays::reported_connection(&health),
         links: links::working(shared),
         sync_delay: health.sync_delay.expected(),
         read_delay: health.read_delay.expected(),

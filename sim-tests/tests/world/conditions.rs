@@ -342,6 +342,21 @@ fn a_pause_below_the_election_timeout_costs_no_term() {
 }
 
 #[test]
+fn equal_nodes_take_no_leader_from_each_other_at_their_start() {
+    for seed in 1..=8 {
+        let mut cluster = Cluster { real_times: true, ..Cluster::of(3) };
+        cluster.config.initial_shard_count = 4;
+        let world = &mut World::new(seed, &cluster, &FaultPlan::none(), Trace::recording());
+        world.set_conditions(distant(world, 150));
+        world.run_for(Duration::from_millis(30 * seed));
+        world.init();
+        world.run_for(ADAPTED);
+        let mut lines = world.trace().lines().iter();
+        assert_eq!(lines.find(|line| line.contains("is far from a majority")), None);
+    }
+}
+
+#[test]
 fn a_cut_link_costs_no_lock() {
     for round_trip_ms in [0, 60] {
         let world = &mut cluster();

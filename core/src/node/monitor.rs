@@ -220,7 +220,9 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
 
     // Count a silent peer as a failure of its circuit breaker, and report the problems of each link.
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
-        if peer.heard.is_none_or(|at| 2 * knob::health_every() < now.since(at)) {
+        // A lost frame delays the later heartbeats by about a round.
+        let round = shared.delays.timing.rounds.borrow().get(id).copied().unwrap_or_default();
+        if peer.heard.is_none_or(|at| 2 * knob::health_every() + round < now.since(at)) {
             peer.breaker.failed(now);
         }
         let address = &peer.member.peer_addr;

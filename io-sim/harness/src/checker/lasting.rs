@@ -1,10 +1,10 @@
 //! Checks that a cluster makes progress under lasting conditions, after all faults have ended.
 //!
-//! The bounds are multiples of [`Conditions::slowest_round`]. After [`SETTLING`], the following holds throughout [`WINDOW`]:
+//! The bounds are multiples of [`Conditions::slowest_round`]. After `SETTLING`, the following holds throughout `WINDOW`:
 //!
 //! * No shard gets another leader.
 //! * Each connected node is ready, and a node without a working link is not.
-//! * Each statement at a connected node succeeds within [`STATEMENT`]. No statement has a rival.
+//! * Each statement at a connected node succeeds within `STATEMENT`. No statement has a rival.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -116,7 +116,7 @@ impl ClientScript for Probe {
     }
 }
 
-/// Runs a probe at each connected node. The table [`SCHEMA`] must exist.
+/// Runs a probe at each connected node. The table `SCHEMA` must exist.
 ///
 /// # Errors
 ///

@@ -18,7 +18,7 @@ use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI32, AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shardforge_core::base::heap::{HeapAccount, HeapMeter};
+use shardforge_core::base::heap::{FreeMemory, HeapAccount, HeapMeter, RoleLedger};
 use tikv_jemallocator::Jemalloc;
 
 use crate::machine::memory::MemoryUse;
@@ -192,8 +192,16 @@ impl HeapMeter for AllocatorMeter {
         usize::try_from(COUNTS[usize::from(account.0)].load(Relaxed)).unwrap_or(0) * POINT_BYTES
     }
 
-    fn scarce_bytes(&self) -> Option<usize> {
-        self.memory.scarce_bytes()
+    fn free(&self) -> FreeMemory {
+        self.memory.free()
+    }
+
+    fn kept_bytes_max(&self) -> usize {
+        self.memory.kept_bytes_max()
+    }
+
+    fn roles(&self) -> &RoleLedger {
+        &self.memory.roles
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::heap::{HeapAccount, HeapMeter};
+use shardforge_core::base::heap::{FreeMemory, HeapAccount, HeapMeter, RoleLedger};
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::sync::ShortLock;
@@ -17,12 +17,15 @@ const EXCESS: f64 = 0.05;
 
 /// The meter of one machine.
 #[derive(Debug, Default)]
-pub(crate) struct DrawnHeap(ShortLock<Option<Rng>>);
+pub(crate) struct DrawnHeap {
+    rng: ShortLock<Option<Rng>>,
+    roles: RoleLedger,
+}
 
 impl DrawnHeap {
     /// Draws the following counts from a seed. Without one they are zero.
     pub(crate) fn draw_from(&self, seed: Option<u64>) {
-        *self.0.lock() = seed.map(Rng::new);
+        *self.rng.lock() = seed.map(Rng::new);
     }
 }
 
@@ -34,12 +37,20 @@ impl HeapMeter for DrawnHeap {
     fn close(&self, _: HeapAccount) {}
 
     fn bytes(&self, _: HeapAccount) -> usize {
-        let is_excess = self.0.lock().as_mut().is_some_and(|rng| rng.chance(EXCESS));
+        let is_excess = self.rng.lock().as_mut().is_some_and(|rng| rng.chance(EXCESS));
         if is_excess { usize::MAX } else { 0 }
     }
 
-    fn scarce_bytes(&self) -> Option<usize> {
-        None
+    fn free(&self) -> FreeMemory {
+        FreeMemory::UNLIMITED
+    }
+
+    fn kept_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    fn roles(&self) -> &RoleLedger {
+        &self.roles
     }
 }
 

@@ -4,6 +4,8 @@
 pub const STATEMENT_BYTES_MAX: usize = 15 << 20;
 /// The most tokens of a statement, with its spaces. Also the length up to which its bytes add to the work of planning.
 pub const STATEMENT_TOKENS_MAX: usize = 2 << 20;
+/// Memory that parsing takes for one token, in bytes.
+pub const TOKEN_MEMORY_BYTES: usize = 256;
 /// Nesting depth of brackets in a text.
 pub const NESTING_MAX: usize = 128;
 /// Operators in a chain such as `1+1+…`. It becomes a tree of this depth, which is processed recursively.
@@ -97,6 +99,8 @@ pub const STATEMENT_HEAP_MIN: usize = 256 << 10;
 pub const HELD_BYTES_MIN: usize = 32 << 10;
 /// While a node is short of memory, one holder gets one of so many parts of the rest.
 pub const FREE_MEMORY_PARTS: usize = 16;
+/// The sessions of one role together keep at most one of so many parts of a node's memory.
+pub const KEPT_MEMORY_PARTS: usize = 4;
 /// Memory of the parsed and planned routines that a catalog keeps, in bytes.
 pub const COMPILED_BYTES_MAX: usize = 128 << 20;
 /// Channels of a session from which on it cannot run LISTEN.

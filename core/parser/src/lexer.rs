@@ -8,6 +8,7 @@
 //!
 //! PostgreSQL 15, manual, "Lexical Structure".
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use shardforge_base::error::{SqlError, sqlstate};
@@ -44,6 +45,42 @@ pub(crate) struct Place {
     pub(crate) keyword: Option<SqlKeyword>,
 }
 
+thread_local! {
+    /// The most tokens of a text, with its spaces.
+    static TOKENS_MAX: Cell<usize> = const { Cell::new(limit::STATEMENT_TOKENS_MAX) };
+    /// Whether a text had more.
+    static HAS_EXCEEDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a parser for whose tokens the memory is scarce.
+///
+/// # Errors
+///
+/// 53200 if a text has more than `tokens_max` tokens, with its spaces. The errors of the parser.
+pub fn with_tokens_max<T>(
+    tokens_max: usize,
+    parse: impl FnOnce() -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    /// Restores the usual limit, also after a panic.
+    struct Reset;
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            TOKENS_MAX.set(limit::STATEMENT_TOKENS_MAX);
+        }
+    }
+    if limit::STATEMENT_TOKENS_MAX <= tokens_max {
+        return parse();
+    }
+    let _reset = Reset;
+    TOKENS_MAX.set(tokens_max);
+    HAS_EXCEEDED.set(false);
+    parse().map_err(|error| match HAS_EXCEEDED.get() {
+        true => SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory for the statement")
+            .detail(format!("The free memory of the node suffices for {tokens_max} tokens.")),
+        false => error,
+    })
+}
+
 /// Splits a text into tokens.
 ///
 /// # Errors
@@ -73,6 +110,7 @@ fn read_all(lexer: &mut Lexer<'_>) -> Result<(), SqlError> {
     let dialect = Postgres::default();
     let mut raw = Vec::with_capacity(text.len().min(limit::STATEMENT_TOKENS_MAX) / 2);
     let masked = crate::backslash::masked(text);
+    let tokens_max = TOKENS_MAX.get();
 
     // Run sqlparser's tokenizer. After an error that this lexer can handle, it restarts behind that token.
     loop {
@@ -80,7 +118,8 @@ fn read_all(lexer: &mut Lexer<'_>) -> Result<(), SqlError> {
         let mut count = lexer.tokens.len();
         let outcome = tokenizer.tokenize_with_location_into_buf_with_mapper(&mut raw, |token| {
             count += 1;
-            if limit::STATEMENT_TOKENS_MAX < count {
+            if tokens_max < count {
+                HAS_EXCEEDED.set(true);
                 budget::steps(1 << 30); // more than any budget, which ends the tokenizer
             }
             token

@@ -86,6 +86,7 @@ mod tests;
 
 pub use backslash::{ConformingText, conforming, nonconforming};
 pub use fingerprint::fingerprint;
+pub use lexer::with_tokens_max;
 pub use normalize::{NormalizedText, TextLiteral, TextLiteralKind, normalize};
 pub use pieces::{OpenPiece, PieceKind, TextPiece, first_piece, pieces};
 pub use plpgsql::program::NamePrecedence;

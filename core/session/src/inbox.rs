@@ -153,6 +153,11 @@ impl Inbox {
         self.queue.borrow_mut().push_front(request);
     }
 
+    /// Returns the size of the queued messages.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
     /// Whether the next message is Sync.
     pub(crate) fn is_sync_next(&self) -> bool {
         matches!(self.queue.borrow().front(), Some(ClientRequest::Sync))
@@ -232,13 +237,14 @@ impl Inbox {
     /// Marks the start of a statement and drops the cancel requests for earlier ones.
     pub(crate) fn begin_running(&self) {
         self.running.set(true);
-        self.heap.begin_statement();
+        self.heap.restart();
         self.cancelled.update(|is_set| is_set && self.is_cancel_early.get());
     }
 
     /// Marks the end of a statement.
     pub(crate) fn end_running(&self) {
         self.running.set(false);
+        self.heap.restart();
     }
 
     /// Returns the reason why the running statement must stop, if there is one.

@@ -410,8 +410,11 @@ impl Session {
             if let Some(over) = expiry.as_ref().filter(|expiry| expiry.is_over()) {
                 return Poll::Ready(Err(over.error()));
             }
-            let mut poll = || work.as_mut().poll(context);
-            let polled = if LIMITS_HEAP { inbox.heap.poll(poll) } else { poll() };
+            let polled = if LIMITS_HEAP {
+                inbox.heap.poll(context, || inbox.queued_bytes(), |task| work.as_mut().poll(task))
+            } else {
+                work.as_mut().poll(context)
+            };
             if polled.is_ready() {
                 return polled;
             }
@@ -433,6 +436,7 @@ impl Session {
         parse: fn(&str) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         let expiry = self.statement_deadline.and_then(|_| self.statement_expiry());
+        self.inbox.heap.add_text(text);
         Self::guarded(&self.inbox, expiry, self.services.parsed(text, parse)).await
     }
 

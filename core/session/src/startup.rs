@@ -184,6 +184,8 @@ impl Session {
 
         self.settings.use_server(&self.services.server);
         self.settings.freeze_initial();
+        self.inbox.heap.belong_to(&principal.name);
+        self.objects.belong_to(&principal.name);
         self.user = principal;
     }
 
@@ -241,7 +243,18 @@ impl Session {
         }
         Authority { catalog, database: self.database.oid, role: self.user.oid }
             .authorize(Operation::Whole(privilege::CONNECT), self.database.oid)?;
+        self.check_memory()?;
         self.check_limits(&self.services.common.sessions.lock())
+    }
+
+    /// Fails with 53200 if the node has no memory left. A superuser can still log in, and end other sessions.
+    fn check_memory(&self) -> Result<(), SqlError> {
+        let is_full = self.services.config.heap.as_ref().is_some_and(|heap| heap.free().bytes == 0);
+        if is_full && !self.user.superuser {
+            let error = SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory");
+            return Err(error.detail("The node has reached cluster.memory_size."));
+        }
+        Ok(())
     }
 
     /// Checks the limits of connections. Three of them are reserved for superusers.

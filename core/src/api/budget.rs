@@ -11,10 +11,15 @@ use std::collections::BTreeMap;
 pub struct RoleBudget<const BYTES_MAX: usize>(BTreeMap<u32, usize>);
 
 impl<const BYTES_MAX: usize> RoleBudget<BYTES_MAX> {
+    /// Returns the bytes of the role with this OID.
+    pub fn held(&self, role: u32) -> usize {
+        self.0.get(&role).copied().unwrap_or(0)
+    }
+
     /// Adds bytes to those of the role with this OID. Returns false and adds nothing if the role would have too much.
     #[must_use]
     pub fn take(&mut self, role: u32, bytes: usize) -> bool {
-        let role_bytes = self.0.get(&role).copied().unwrap_or(0);
+        let role_bytes = self.held(role);
         let others = self.0.values().sum::<usize>() - role_bytes;
         let fits = others + 2 * (role_bytes + bytes) <= BYTES_MAX;
         if fits {

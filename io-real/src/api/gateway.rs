@@ -188,10 +188,12 @@ impl Caller {
     /// Sets the memory of the request. More than a small amount needs a login, and counts for the role until the end of the call.
     pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), SqlError> {
         if COPIES * FREE_BYTES < bytes {
-            self.gateway.admission.check_memory(bytes)?;
-            if self.memory.is_none() {
-                self.memory = Some(Arc::new(self.identify().await?));
-            }
+            let memory = match self.memory.take() {
+                Some(memory) => memory,
+                None => Arc::new(self.identify().await?),
+            };
+            let role_bytes = self.memory.insert(memory).others_bytes() + bytes;
+            self.gateway.admission.check_memory(bytes, role_bytes)?;
         }
         self.memory.as_ref().map_or(Ok(()), |memory| memory.resize(bytes.max(COPIES * FREE_BYTES)))
     }

@@ -33,6 +33,11 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
+    /// Returns what the other requests of the role have reserved.
+    pub(super) fn others_bytes(&self) -> usize {
+        self.budget.roles().held(self.role).saturating_sub(self.bytes.load(Ordering::Relaxed))
+    }
+
     /// Reserves at least so many bytes. Fails with 53200 if the role has too much.
     pub(super) fn grow_to(&self, bytes: usize) -> Result<(), SqlError> {
         self.resize(bytes.max(self.bytes.load(Ordering::Relaxed)))

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use shardforge_core::base::error::{SqlError, sqlstate};
-use shardforge_core::base::heap::may_hold;
 use shardforge_core::base::limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
@@ -58,17 +57,12 @@ impl WaitBudget {
     }
 }
 
-fn out_of_memory() -> SqlError {
-    SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory")
-        .detail("The node is near cluster.memory_size.")
-}
-
 /// How clients are admitted.
 #[derive(Clone)]
 pub struct Admission {
     /// Limits the number of connections.
     pub descriptors: Arc<Descriptors>,
-    /// No client logs in while all of it is used.
+    /// Limits the buffers of the connections.
     pub memory: Arc<MemoryUse>,
     /// Unsent responses of the API above which the slowest readers are disconnected.
     pub unsent_bytes_max: usize,
@@ -131,19 +125,23 @@ impl Admission {
         if port == Port::Api { self.descriptors.api_max() } else { self.descriptors.sql_max() }
     }
 
-    /// Checks that the node can afford a login. Fails with 53300 for lack of descriptors, and with 53200 for lack of memory.
+    /// Fails with 53300 if the node has no descriptor for a login.
     pub(crate) fn check_login(&self, visit: &Visit) -> Result<(), SqlError> {
         if visit.is_surplus.load(Ordering::Relaxed) {
             let error =
                 SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already");
             return Err(error.detail("The node has no file descriptor for a further client."));
         }
-        if self.memory.scarce_bytes() == Some(0) { Err(out_of_memory()) } else { Ok(()) }
+        Ok(())
     }
 
-    /// Fails with 53200 if the node is too short of memory for buffers of this size.
-    pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), SqlError> {
-        if may_hold(bytes, || self.memory.scarce_bytes()) { Ok(()) } else { Err(out_of_memory()) }
+    /// Fails with 53200 if the node is too short of memory for buffers of this size, whose role holds `role_bytes` in all.
+    pub(crate) fn check_memory(&self, bytes: usize, role_bytes: usize) -> Result<(), SqlError> {
+        if bytes <= limit::HELD_BYTES_MIN || self.memory.free().allows(bytes, role_bytes) {
+            return Ok(());
+        }
+        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory")
+            .detail("The node is near cluster.memory_size."))
     }
 
     /// Starts TLS if the client asks for it. Reads no byte beyond the request, so no plain byte can pass as an

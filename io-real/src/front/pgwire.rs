@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::heap::{MemoryKind, RoleShare};
 use shardforge_core::base::id::SessionId;
 use shardforge_core::base::limit::HELD_BYTES_MIN;
 use shardforge_core::node::cells::place_connection;
@@ -362,10 +363,13 @@ impl Client {
 
     /// Passes requests to the session until it has ended or the connection is broken.
     async fn converse(&mut self) {
+        let share = RoleShare::default();
+        self.admission.memory.roles.enter(&share, &self.user, MemoryKind::Transient);
         loop {
             self.take_requests().await;
             let buffered_bytes = self.buffer.len() + self.connection.unsent_bytes();
-            if let Err(error) = self.admission.check_memory(buffered_bytes) {
+            let role_bytes = share.resize(buffered_bytes);
+            if let Err(error) = self.admission.check_memory(buffered_bytes, role_bytes) {
                 return self.drop_buffers(error);
             }
             let held = self.buffer.len();

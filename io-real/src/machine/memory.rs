@@ -11,6 +11,8 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use prometheus_client::metrics::gauge::Gauge;
+use shardforge_core::base::heap::{FreeMemory, RoleLedger};
+use shardforge_core::base::limit;
 
 /// The size of a machine whose files cannot be read.
 const UNKNOWN_BYTES: usize = 4 << 30;
@@ -73,11 +75,16 @@ fn field_bytes(text: &str, name: &str) -> Option<usize> {
 pub struct MemoryUse {
     limit_bytes: usize,
     used_bytes: AtomicUsize,
+    pub(crate) roles: RoleLedger,
 }
 
 impl Default for MemoryUse {
     fn default() -> Self {
-        Self { limit_bytes: usize::MAX, used_bytes: AtomicUsize::new(0) }
+        Self {
+            limit_bytes: usize::MAX,
+            used_bytes: AtomicUsize::new(0),
+            roles: RoleLedger::default(),
+        }
     }
 }
 
@@ -93,7 +100,7 @@ impl MemoryUse {
         let watch = move || {
             loop {
                 let mut used_bytes = resident_bytes();
-                if watched.scarce_at(used_bytes).is_some() {
+                if watched.free_at(used_bytes).is_short() {
                     release();
                     used_bytes = resident_bytes();
                 }
@@ -107,14 +114,19 @@ impl MemoryUse {
         thread::Builder::new().name("memory".into()).spawn(watch).map(|_| memory)
     }
 
-    /// Returns the free memory if the node is short of memory, or else `None`.
-    pub fn scarce_bytes(&self) -> Option<usize> {
-        self.scarce_at(self.used_bytes.load(Ordering::Relaxed))
+    /// Returns the free memory at the last measurement.
+    pub fn free(&self) -> FreeMemory {
+        self.free_at(self.used_bytes.load(Ordering::Relaxed))
     }
 
-    fn scarce_at(&self, used_bytes: usize) -> Option<usize> {
-        let free_bytes = self.limit_bytes.saturating_sub(used_bytes);
-        (free_bytes < margin_bytes(self.limit_bytes)).then_some(free_bytes)
+    /// Returns the memory that all sessions of one role may keep between their statements.
+    pub fn kept_bytes_max(&self) -> usize {
+        self.limit_bytes / limit::KEPT_MEMORY_PARTS
+    }
+
+    fn free_at(&self, used_bytes: usize) -> FreeMemory {
+        let bytes = self.limit_bytes.saturating_sub(used_bytes);
+        FreeMemory { bytes, margin_bytes: margin_bytes(self.limit_bytes) }
     }
 }
 

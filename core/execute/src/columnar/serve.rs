@@ -63,8 +63,11 @@ pub fn serve_fragment<'a>(
         services.served_pages.update(|count| count + 1);
         let _counted = PageInProgress(services);
         let heap = HeapLimit::new(services);
+        // All fragments count as one role.
+        heap.belong_to("");
         let mut computing = pin!(page(services, body));
-        let limited = poll_fn(|task| heap.poll(|| computing.as_mut().poll(task).map(Ok)));
+        let limited =
+            poll_fn(|task| heap.poll(task, || 0, |task| computing.as_mut().poll(task).map(Ok)));
         // The sender does not wait longer, and may have died.
         let work = pin!(services.clock.timeout(knob::attempt_timeout(), limited));
         let page = services.contained(work).await?.ok()?.ok()??;

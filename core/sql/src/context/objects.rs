@@ -10,7 +10,7 @@ use super::audit::SessionAudit;
 use super::current_row::CursorTracking;
 use futures_util::future::LocalBoxFuture;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::heap::{HeapMeter, may_hold};
+use shardforge_base::heap::{HeapMeter, MemoryKind, RoleShare};
 use shardforge_base::limit;
 use shardforge_base::time::Wall;
 use shardforge_parser::ast::FetchDirection;
@@ -86,6 +86,7 @@ pub struct SessionObjects {
     cursors: RefCell<Vec<Weak<CursorLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.
     kept_bytes: Cell<usize>,
+    role_share: RoleShare,
 }
 
 fn add<T>(list: &RefCell<Vec<Weak<T>>>, line: T) -> Rc<T> {
@@ -106,6 +107,32 @@ impl SessionObjects {
     /// Creates the empty lists of a session. `heap` reports whether its node is short of memory.
     pub fn new(heap: Option<Arc<dyn HeapMeter>>) -> Self {
         Self { heap, ..Self::default() }
+    }
+
+    /// Lets the kept memory count towards that of a role.
+    pub fn belong_to(&self, role: &str) {
+        if let Some(heap) = &self.heap {
+            heap.roles().enter(&self.role_share, role, MemoryKind::Kept);
+        }
+    }
+
+    /// Returns why the session cannot keep so much, or `None` if it can.
+    fn excess(&self, bytes: usize, role_bytes: usize) -> Option<String> {
+        const OBJECTS: &str = "The prepared statements, portals, cursors and savepoints";
+        let session_max = limit::SESSION_MEMORY_MAX;
+        if session_max < bytes {
+            return Some(format!("{OBJECTS} of a session can use at most {session_max} bytes."));
+        }
+        let heap = self.heap.as_ref()?;
+        let role_max = heap.kept_bytes_max();
+        if role_max < role_bytes {
+            return Some(format!(
+                "{OBJECTS} of a role can use at most {role_max} bytes of a node."
+            ));
+        }
+        (!heap.free().allows(bytes, role_bytes)).then(|| {
+            format!("The session would keep {bytes} bytes, and the node is short of memory.")
+        })
     }
 
     pub fn add_prepared(&self, line: PreparedLine) -> Rc<PreparedLine> {
@@ -154,19 +181,13 @@ impl KeptMemory {
     ///
     /// # Errors
     ///
-    /// 53200 if the session keeps too much, for its quota or for the free memory of the node.
+    /// 53200 if the session keeps too much, for its quota, for that of its role or for the free memory of the node.
     pub fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
         let total = self.objects.kept_bytes.get() + bytes;
-        if limit::SESSION_MEMORY_MAX < total {
-            let detail = format!(
-                "The prepared statements, portals, cursors and savepoints of a session can use at most {} bytes.",
-                limit::SESSION_MEMORY_MAX
-            );
-            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
-        }
-        if !may_hold(total, || self.objects.heap.as_ref()?.scarce_bytes()) {
-            let detail =
-                format!("The session would keep {total} bytes, and the node is short of memory.");
+        if limit::HELD_BYTES_MIN < total
+            && let Some(detail) = self.objects.excess(total, self.objects.role_share.resize(total))
+        {
+            self.objects.role_share.resize(total - bytes);
             return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
         }
         self.objects.kept_bytes.set(total);
@@ -178,6 +199,7 @@ impl KeptMemory {
     pub fn remove(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.objects.kept_bytes.set(self.objects.kept_bytes.get() - bytes);
+        self.objects.role_share.resize(self.objects.kept_bytes.get());
         self.bytes -= bytes;
     }
 }

@@ -36,7 +36,7 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::expr::clear_regex_cache;
 
 /// Parsing a text of this length can take a millisecond.
-const LONG_TEXT_BYTES: usize = 8 << 10;
+pub(super) const LONG_TEXT_BYTES: usize = 8 << 10;
 
 /// Configuration of a node's SQL server.
 pub struct InstanceConfig {
@@ -246,7 +246,15 @@ impl Services {
             return parse(text);
         }
         let text = text.to_owned();
-        self.compute(move || parse(&text)).await
+        let Some(heap) = self.config.heap.clone() else {
+            return self.compute(move || parse(&text)).await;
+        };
+        // A parser cannot pause. So it gets only as many tokens as fit the free memory.
+        let within = move |bytes: usize| {
+            let tokens_max = (bytes / limit::TOKEN_MEMORY_BYTES).max(LONG_TEXT_BYTES);
+            shardforge_parser::with_tokens_max(tokens_max, || parse(&text))
+        };
+        self.compute(move || heap.roles().parsing(heap.free(), within)).await
     }
 
     /// Starts a job on a worker thread at once. Dropping the future cancels it, unless it has begun. A panic of the

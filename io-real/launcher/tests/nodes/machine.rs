@@ -120,3 +120,72 @@ fn prepared_statements_of_many_sessions_leave_memory_for_others() {
     sessions[7].ask(&format!("prepare last as select '{text}{text}'")).assert_has("53200");
     assert_eq!(node.ask("select 1"), "1");
 }
+
+/// Opens a session of an ordinary role. The first call creates it.
+fn stranger(node: &Node) -> Session {
+    node.ask("create role mallory login");
+    Session::log_in(connect(&node.sql).unwrap(), "mallory", "postgres").unwrap()
+}
+
+#[test]
+fn a_role_that_keeps_all_it_can_leaves_memory_for_the_others() {
+    let cluster = insecure(1, "cluster.memory_size = '256MB'");
+    let node = &cluster.nodes[0];
+    let text = "x".repeat(20_000);
+    let mut sessions = [(); 200].map(|()| stranger(node));
+    for session in &mut sessions {
+        let mut answers =
+            (0..4_000).map(|at| session.ask(&format!("prepare s{at} as select '{text}'")));
+        answers.find(|answer| answer != "PREPARE").unwrap().assert_has("53200");
+    }
+    let mut honest = node.session("postgres");
+    let large = "y".repeat(2_000_000);
+    assert_eq!(honest.ask(&format!("prepare large as select length('{large}')")), "PREPARE");
+    assert_eq!(honest.ask("select count(distinct n) from generate_series(1, 300000) n"), "300000");
+    drop(sessions);
+    until(|| stranger(node).ask(&format!("prepare again as select '{large}'")) == "PREPARE");
+}
+
+#[test]
+fn statements_that_sleep_with_their_memory_end_in_a_shortage() {
+    let cluster = insecure(1, "cluster.memory_size = '192MB'");
+    let node = &cluster.nodes[0];
+    let declarations = String::from_iter((0..40).map(|at| format!("v{at} text;")));
+    let steps = String::from_iter((0..40).map(|at| format!("v{at} := repeat('x', 1000000);")));
+    let block = format!(
+        "do $$ declare {declarations} begin perform pg_sleep(0.01); {steps}
+        perform pg_advisory_lock(1); perform pg_sleep(60); end $$"
+    );
+    let mut session = stranger(node);
+    let sleeper = std::thread::spawn(move || session.ask(&block));
+    until(|| node.ask("select count(*) from pg_locks where locktype = 'advisory'") == "1");
+    // Other roles cause the shortage. Each of them keeps little.
+    let text = "x".repeat(1_000_000);
+    let mut keepers = Vec::new();
+    until(|| {
+        let name = format!("keeper{}", keepers.len());
+        node.query(&format!("create role {name} login"));
+        let mut keeper = Session::log_in(connect(&node.sql).unwrap(), &name, "postgres").unwrap();
+        keeper.ask(&format!("prepare kept as select '{text}'"));
+        keepers.push(keeper);
+        sleeper.is_finished()
+    });
+    sleeper.join().unwrap().assert_has("53200");
+}
+
+#[test]
+fn a_text_whose_tokens_exceed_the_free_memory_is_refused() {
+    let cluster = insecure(1, "cluster.memory_size = '192MB'");
+    let node = &cluster.nodes[0];
+    let list = format!("select 0 in ({}1)", "1,".repeat(1_000_000));
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| node.ask(&list).assert_has("53200"));
+        }
+    });
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    let peak_kb: usize = peak.trim().trim_end_matches(" kB").parse().unwrap();
+    assert!(peak_kb < 256 << 10, "{peak}");
+    assert_eq!(node.ask(&format!("select length('{}')", "x".repeat(4_000_000))), "4000000");
+}

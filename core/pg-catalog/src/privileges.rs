@@ -93,7 +93,7 @@ fn exists(
     let (name, columns): (&str, Vec<(i16, &str)>) =
         match (catalog.relation_by_oid(oid), super::views::by_oid(oid)) {
             (Some(Relation::Sequence(_)), _) => return Ok(true),
-            (Some(relation), _) => (relation.name(), catalog.column_names(oid)),
+            (Some(relation), _) => (relation.name(), catalog.all_column_names(oid)),
             (None, Some(system_view)) => (
                 system_view.name,
                 (1..).zip(system_view.columns.iter().map(|(name, _)| *name)).collect(),

@@ -181,7 +181,12 @@ fn wanted(
             .map(|name| catalog.column_number(object.of.1, &name.text))
             .chain(columns.is_empty().then_some(Ok(0)))
         {
-            *wanted.entry(column?).or_default() |= given.unwrap_or(valid);
+            let column = column?;
+            // `pg_attribute` could not show it, so a dump would lose it.
+            if column < 0 {
+                return Err(SqlError::unsupported("a privilege on a system column"));
+            }
+            *wanted.entry(column).or_default() |= given.unwrap_or(valid);
         }
     }
     Ok(wanted)

@@ -11,6 +11,7 @@ use shardforge_execute::planned::PlanFacts;
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, TableDescriptor,
 };
+use shardforge_planner::catalog::security::SYSTEM_COLUMNS;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 const INVALID_COLUMN_DEFINITION: SqlState = SqlState::new("42611");
@@ -51,7 +52,7 @@ fn merge(
 
 /// Fails with 42701 for the name of a system column.
 pub(crate) fn check_name(name: &str) -> Result<(), SqlError> {
-    if ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) {
+    if SYSTEM_COLUMNS.iter().any(|(_, system_name)| *system_name == name) {
         return Err(SqlError::new(
             sqlstate::DUPLICATE_COLUMN,
             format!("column name \"{name}\" conflicts with a system column name"),

@@ -19,6 +19,10 @@ use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
 use shardforge_value::functions::{self, FunctionId};
 
+/// The `attnum` and the name of each system column of a table.
+pub const SYSTEM_COLUMNS: [(i16, &str); 6] =
+    [(-1, "ctid"), (-2, "xmin"), (-3, "cmin"), (-4, "xmax"), (-5, "cmax"), (-6, "tableoid")];
+
 pub const READ_ALL_STATS: u32 = 3375;
 pub const SIGNAL_BACKEND: u32 = 4200;
 pub(super) const READ_ALL_DATA: u32 = 6181;
@@ -344,10 +348,17 @@ impl Catalog {
         }
     }
 
-    /// The `attnum` of a column. Fails with 42703.
+    /// As [`Self::column_names`], with the system columns of a table.
+    pub fn all_column_names(&self, oid: u32) -> Vec<(i16, &str)> {
+        let mut names = self.column_names(oid);
+        names.extend(self.table_by_oid(oid).into_iter().flat_map(|_| SYSTEM_COLUMNS));
+        names
+    }
+
+    /// The `attnum` of a column, or of a system column. Fails with 42703.
     pub fn column_number(&self, oid: u32, name: &str) -> Result<i16, SqlError> {
         let relation = self.relation_by_oid(oid).map_or("", Relation::name);
-        self.column_names(oid)
+        self.all_column_names(oid)
             .into_iter()
             .find(|(_, column_name)| *column_name == name)
             .map(|(number, _)| number)

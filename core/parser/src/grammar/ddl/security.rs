@@ -110,14 +110,11 @@ pub(super) fn database_options(cursor: &mut Cursor) -> Result<Vec<StorageOption>
     Ok(options)
 }
 
-fn right(cursor: &mut Cursor) -> Result<Option<Rights>, SqlError> {
-    if cursor.eat("all") {
-        cursor.eat("privileges");
-        return Ok(None);
-    }
-    let word = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
+fn right(cursor: &mut Cursor) -> Result<Rights, SqlError> {
+    let word =
+        cursor.peek_word().filter(|word| word != "all").ok_or_else(|| cursor.unexpected())?;
     cursor.skip(1);
-    privilege::named(&word).map(Some).ok_or_else(|| {
+    privilege::named(&word).ok_or_else(|| {
         SqlError::new(sqlstate::SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""))
     })
 }
@@ -140,7 +137,13 @@ fn privileges(
 ) -> Result<SecurityStatement, SqlError> {
     let is_grant = cursor.eat("grant") || cursor.expect("revoke").map(|()| false)?;
     let only_option = !is_grant && cursor.eat_all(&["grant", "option", "for"]);
-    let rights = cursor.list(|cursor| Ok((right(cursor)?, cursor.column_names()?)))?;
+    // ALL cannot be a part of a list.
+    let rights = if cursor.eat("all") {
+        cursor.eat("privileges");
+        vec![(None, cursor.column_names()?)]
+    } else {
+        cursor.list(|cursor| Ok((Some(right(cursor)?), cursor.column_names()?)))?
+    };
     cursor.expect("on")?;
 
     // Find the kind of the objects. It is a plural after ALL and in default privileges.
@@ -241,7 +244,8 @@ fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError
     if verb == "create" {
         let is_restrictive =
             !cursor.eat_all(&["as", "permissive"]) && cursor.eat_all(&["as", "restrictive"]);
-        let command = if cursor.eat("for") { right(cursor)? } else { None };
+        let is_for_one = cursor.eat("for") && !cursor.eat("all");
+        let command = is_for_one.then(|| right(cursor)).transpose()?;
         if Some(privilege::DELETE) < command {
             return Err(cursor.unexpected());
         }

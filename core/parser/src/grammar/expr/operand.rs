@@ -25,11 +25,12 @@ pub(super) fn operand(cursor: &mut Cursor) -> Result<Expr, SqlError> {
         // The binder distinguishes `(a[1:2])[1]` from `a[1:2][1]` by the positions.
         let has_brackets = matches!(expr.kind, ExprKind::Subscript { .. } | ExprKind::Slice { .. });
         let position = expr.position.saturating_sub(u32::from(has_brackets));
-        while matches!(cursor.peek(), Some(Token::LBracket | Token::Period))
-            && !expr.is_all_fields()
-        {
+        // Nothing follows `.*`, except outside of its parentheses.
+        let mut is_complete = false;
+        while matches!(cursor.peek(), Some(Token::LBracket | Token::Period)) && !is_complete {
             cursor.count_operator()?;
             expr = part(cursor, Box::new(expr), position)?;
+            is_complete = expr.is_all_fields();
         }
     }
     Ok(expr)

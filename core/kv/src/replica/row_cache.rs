@@ -2,12 +2,13 @@
 //! rows. It also saves a commit the store read that checks its rows. [`Ranges`] answer short scans.
 //!
 //! Every applied write updates its entry, so entries are always exact. The cache is divided into parts by the hash of
-//! the keys. Each part has two generations: when the young one is full, the old one is dropped. So memory is limited,
-//! and an eviction stops the node for one part only.
+//! the keys. A full part drops the eighth of its entries that was unused for the longest time. So memory is limited
+//! and nearly all used, and an eviction stops the node for one part only.
 //!
-//! The result of a store read is added only if nothing was evicted since the read began. Otherwise a newer write may
+//! The result of a store read is added only if its part has evicted nothing since the read began. Otherwise a newer write may
 //! have been cached and evicted in the meantime.
 
+use std::cell::Cell;
 use std::hash::BuildHasher;
 
 use bytes::Bytes;
@@ -26,6 +27,10 @@ use shardforge_base::timestamp::Timestamp;
 const PARTS: usize = 64;
 /// Approximate memory of an entry beyond its key and value: its slot in the hash table and the allocator's overhead.
 const ENTRY_BYTES: usize = 72;
+/// An eviction frees one of so many shares of a part.
+const SHARES: usize = 8;
+/// Entries that have outlasted more evictions without a use count as equally old.
+const AGE_MAX: u8 = 15;
 /// Rows of a bulk load that are looked up together, so that their memory accesses overlap.
 const LOADED_TOGETHER: usize = 32;
 
@@ -50,13 +55,18 @@ struct Known {
     written: bool,
     live: bool,
     has_value: bool,
+    /// The number of evictions in its part since its last use.
+    age: Cell<u8>,
 }
 
 /// The row cache. Only a leader uses it.
 #[derive(Debug, Default)]
 pub struct Newest {
     on: bool,
+    /// Counts the events that can hide a write.
     evictions: u64,
+    /// The count after the last of them that concerns all parts.
+    all_evicted_at: u64,
     bytes_max: usize,
     parts: Vec<Part>,
     ranges: Ranges,
@@ -64,10 +74,10 @@ pub struct Newest {
 
 #[derive(Debug, Default)]
 struct Part {
-    young: HashTable<Known>,
-    old: HashTable<Known>,
-    young_bytes: usize,
-    old_bytes: usize,
+    entries: HashTable<Known>,
+    bytes: usize,
+    /// The value of `Newest::evictions` after the last eviction in this part.
+    evicted_at: u64,
 }
 
 impl Newest {
@@ -80,17 +90,16 @@ impl Newest {
         self.ranges.start(bytes_max / 2);
     }
 
-    /// Returns the size limit of a generation of one part: its share of the memory that the ranges leave.
-    fn generation_bytes(&self) -> usize {
+    /// Returns the size limit of one part: its share of the memory that the ranges leave.
+    fn part_bytes_max(&self) -> usize {
         let bytes_max =
             if self.bytes_max == 0 { knob::commit_cache_bytes() } else { self.bytes_max };
-        bytes_max.saturating_sub(self.ranges.bytes()) / PARTS / 2
+        bytes_max.saturating_sub(self.ranges.bytes()) / PARTS
     }
 
     /// Returns the memory of the entries and ranges, in bytes.
     pub fn bytes(&self) -> usize {
-        let parts = self.parts.iter().map(|part| part.young_bytes + part.old_bytes);
-        parts.sum::<usize>() + self.ranges.bytes()
+        self.parts.iter().map(|part| part.bytes).sum::<usize>() + self.ranges.bytes()
     }
 
     /// Returns the limit of [`Self::start`] or [`Self::resize`]. `None` before the first of these calls.
@@ -105,27 +114,31 @@ impl Newest {
             return;
         }
         self.ranges.resize(bytes_max / 2);
-        // A generation may exceed its limit by one entry.
-        let bytes_max = 2 * (self.generation_bytes() + ENTRY_BYTES + knob::cache_value_bytes_max());
-        let large =
-            self.parts.iter_mut().filter(|part| bytes_max < part.young_bytes + part.old_bytes);
+        let bytes_max = self.part_bytes_max();
+        let large = self.parts.iter_mut().filter(|part| bytes_max < part.bytes);
         for part in large.take(knob::cache_shrunk_parts_max()) {
-            part.age();
             self.evictions += 1;
+            part.evict(bytes_max, self.evictions);
         }
+    }
+
+    /// Prevents that the results of reads which have already begun are added.
+    fn outdate_reads(&mut self) {
+        self.evictions += 1;
+        self.all_evicted_at = self.evictions;
     }
 
     /// Clears the cache and disables it.
     pub fn stop(&mut self) {
         self.on = false;
-        self.evictions += 1;
+        self.outdate_reads();
         self.parts = Vec::new();
         self.ranges.stop();
     }
 
     /// Returns all cached keys with their versions, for the simulator's checks.
     pub fn entries(&self) -> impl Iterator<Item = (&[u8], NewestVersion)> {
-        let all = self.parts.iter().flat_map(|part| part.young.iter().chain(&part.old));
+        let all = self.parts.iter().flat_map(|part| &part.entries);
         all.map(|known| (known.key(), known.version()))
     }
 
@@ -144,7 +157,7 @@ impl Newest {
             return None;
         }
         let hash = hash_of(key);
-        self.parts.get(part_of(hash))?.known(hash, key)
+        self.parts.get(part_of(hash))?.known(hash, key).inspect(|known| known.age.set(0))
     }
 
     /// Returns the newest version of a key. Returns `None` if it is not cached.
@@ -183,7 +196,7 @@ impl Newest {
         if !self.on {
             return;
         }
-        self.evictions += 1;
+        self.outdate_reads();
         self.ranges.removed(&key.0);
         let hash = hash_of(&key.0);
         if let Some(part) = self.parts.get_mut(part_of(hash)) {
@@ -203,7 +216,7 @@ impl Newest {
         if !self.on {
             return;
         }
-        self.evictions += 1;
+        self.outdate_reads();
         let mut rows = rows.map(|(key, value)| (hash_of(key), key, value));
         loop {
             let group: SmallVec<[_; LOADED_TOGETHER]> =
@@ -238,8 +251,8 @@ impl Newest {
     /// Whether a row can be added without an eviction.
     fn has_space(&self, hash: u64) -> bool {
         let part = self.parts.get(part_of(hash));
-        let full = self.generation_bytes().saturating_sub(2 * knob::cache_value_bytes_max());
-        part.is_some_and(|part| part.old.is_empty() || part.young_bytes < full)
+        let full = self.part_bytes_max().saturating_sub(2 * knob::cache_value_bytes_max());
+        part.is_some_and(|part| part.bytes < full)
     }
 
     /// Returns a stamp. To be taken before a store read and passed to [`Self::found`] with its result.
@@ -247,14 +260,16 @@ impl Newest {
         self.evictions
     }
 
-    /// Adds the newest version of a key, read from the store. Does nothing if the cache has evicted entries since
+    /// Adds the newest version of a key, read from the store. Does nothing if its part has evicted entries since
     /// `stamp` was taken.
     pub fn found(&mut self, stamp: u64, key: &Key, version: Option<&Version>) {
-        if !self.on || stamp != self.evictions {
+        let hash = hash_of(&key.0);
+        let Some(part) = self.parts.get(part_of(hash)) else { return };
+        if stamp < part.evicted_at.max(self.all_evicted_at) {
             return;
         }
         let newest = version.map_or_else(NewestVersion::default, |v| newest(v.timestamp, &v.value));
-        self.offer(hash_of(&key.0), &key.0, newest, version.map(|version| &*version.value));
+        self.offer(hash, &key.0, newest, version.map(|version| &*version.value));
     }
 
     fn offer(&mut self, hash: u64, key: &[u8], version: NewestVersion, value: Option<&[u8]>) {
@@ -272,58 +287,71 @@ impl Newest {
     }
 
     fn evict_if_full(&mut self, hash: u64) {
-        let generation_bytes = self.generation_bytes();
+        let bytes_max = self.part_bytes_max();
         let Some(part) = self.parts.get_mut(part_of(hash)) else { return };
-        if generation_bytes <= part.young_bytes {
-            part.age();
+        if bytes_max < part.bytes {
             self.evictions += 1;
+            part.evict(bytes_max, self.evictions);
         }
     }
 }
 
 impl Part {
-    /// Drops the old generation.
-    fn age(&mut self) {
-        self.old = std::mem::take(&mut self.young);
-        self.old_bytes = std::mem::take(&mut self.young_bytes);
+    /// Drops the oldest entries until one share of `bytes_max` is free.
+    #[cold]
+    fn evict(&mut self, bytes_max: usize, evictions: u64) {
+        let mut bytes_by_age = [0; AGE_MAX as usize + 1];
+        for known in &self.entries {
+            bytes_by_age[usize::from(known.age.get())] += known.size();
+        }
+
+        // The younger entries get their room first.
+        let mut left_bytes = bytes_max - bytes_max / SHARES;
+        let mut room_by_age = bytes_by_age.map(|bytes| {
+            let room = bytes.min(left_bytes);
+            left_bytes -= room;
+            room
+        });
+
+        // A table doubles if it has many removed entries, so the others move to a new one.
+        let entries = HashTable::with_capacity(self.entries.len());
+        let full = std::mem::replace(self, Self { entries, bytes: 0, evicted_at: evictions });
+        for known in full.entries {
+            let room = &mut room_by_age[usize::from(known.age.get())];
+            if let Some(rest) = room.checked_sub(known.size()) {
+                *room = rest;
+                known.age.update(|age| AGE_MAX.min(age + 1));
+                self.add(known);
+            }
+        }
+        self.entries.shrink_to(2 * self.entries.len(), |known| known.hash);
     }
 
     fn known(&self, hash: u64, key: &[u8]) -> Option<&Known> {
-        let is_it = |known: &Known| known.key() == key;
-        self.young.find(hash, is_it).or_else(|| self.old.find(hash, is_it))
+        self.entries.find(hash, |known| known.key() == key)
     }
 
     fn remove(&mut self, hash: u64, key: &[u8]) {
-        if let Ok(entry) = self.young.find_entry(hash, |known| known.key() == key) {
-            let (known, _) = entry.remove();
-            self.young_bytes -= ENTRY_BYTES + known.bytes.len();
-        }
-        if let Ok(entry) = self.old.find_entry(hash, |known| known.key() == key) {
-            entry.remove();
+        if let Ok(entry) = self.entries.find_entry(hash, |known| known.key() == key) {
+            self.bytes -= entry.remove().0.size();
         }
     }
 
     /// Adds an entry, unless the cached one is newer.
     fn offer(&mut self, offered: Known) {
-        let hash = offered.hash;
-        if let Some(held) = self.young.find_mut(hash, |known| known.key() == offered.key()) {
-            if held.version().at <= offered.version().at {
-                self.young_bytes = self.young_bytes - held.bytes.len() + offered.bytes.len();
+        match self.entries.find_mut(offered.hash, |known| known.key() == offered.key()) {
+            Some(held) if offered.version().at < held.version().at => {}
+            Some(held) => {
+                self.bytes = self.bytes - held.size() + offered.size();
                 *held = offered;
             }
-            return;
+            None => self.add(offered),
         }
-        let older = self.old.find_entry(hash, |known| known.key() == offered.key());
-        let known = match older.map(|entry| entry.remove().0) {
-            Ok(held) if offered.version().at < held.version().at => held,
-            _ => offered, // not cached, or older
-        };
-        self.add(known);
     }
 
     fn add(&mut self, known: Known) {
-        self.young_bytes += ENTRY_BYTES + known.bytes.len();
-        self.young.insert_unique(known.hash, known, |known| known.hash);
+        self.bytes += known.size();
+        self.entries.insert_unique(known.hash, known, |known| known.hash);
     }
 }
 
@@ -355,7 +383,13 @@ impl Known {
             written: version.at.is_some(),
             live: version.live,
             has_value: value.is_some(),
+            age: Cell::new(0),
         }
+    }
+
+    /// Returns its memory in bytes.
+    fn size(&self) -> usize {
+        ENTRY_BYTES + self.bytes.len()
     }
 
     fn key(&self) -> &[u8] {
@@ -405,6 +439,37 @@ mod tests {
         assert_eq!(cache.get(&key(1)), None);
         cache.found(stamp, &key(1), Some(&version(5)));
         assert_eq!(cache.get(&key(1)), None);
+    }
+
+    #[test]
+    fn a_full_cache_stays_full_and_keeps_the_rows_in_use() {
+        const BYTES_MAX: usize = 4 << 20;
+        let mut cache = Newest::default();
+        cache.start(BYTES_MAX);
+        let is_cached = |cache: &Newest, number| cache.get(&key(number)).is_some();
+        for number in 0..4 * BYTES_MAX / ENTRY_BYTES {
+            cache.applied(&key(number), Timestamp(1), &LIVE);
+            // The first eviction of a part cannot distinguish its entries.
+            if 2 * BYTES_MAX / ENTRY_BYTES < number {
+                assert!(BYTES_MAX / 100 * 87 < cache.bytes() && cache.bytes() <= BYTES_MAX);
+                assert!(is_cached(&cache, 2 * BYTES_MAX / ENTRY_BYTES));
+            }
+        }
+        assert!(!is_cached(&cache, 2 * BYTES_MAX / ENTRY_BYTES + 1));
+    }
+
+    #[test]
+    fn an_eviction_outdates_only_the_reads_of_its_part() {
+        let mut cache = Newest::default();
+        cache.start(1 << 20);
+        let is_in_first = |key: &Key| part_of(hash_of(&key.0)) == 0;
+        let (crowd, others): (Vec<_>, Vec<_>) = (0..50_000).map(key).partition(is_in_first);
+        let stamp = cache.stamp();
+        crowd[1..].iter().for_each(|key| cache.applied(key, Timestamp(1), &LIVE));
+        for (key, is_added) in [(&crowd[0], false), (&others[0], true)] {
+            cache.found(stamp, key, None);
+            assert_eq!(cache.get(key).is_some(), is_added);
+        }
     }
 
     #[test]
@@ -470,9 +535,8 @@ mod tests {
             let value = Bytes::from(vec![0; len]);
             (0..keys).for_each(|number| cache.applied(&key(number), Timestamp(at), &value));
         }
-        let held = |table: &HashTable<Known>| table.iter().map(|k| k.bytes.len()).sum::<usize>();
-        let bytes: usize = cache.parts.iter().map(|p| held(&p.young) + held(&p.old)).sum();
-        assert!(bytes <= 2 * knob::commit_cache_bytes(), "{bytes} bytes are kept");
+        let bytes: usize = cache.parts.iter().flat_map(|part| &part.entries).map(Known::size).sum();
+        assert!(bytes <= knob::commit_cache_bytes(), "{bytes} bytes are kept");
     }
 
     #[test]
@@ -502,7 +566,7 @@ mod tests {
         assert_eq!(cache.get(&key(2)), None, "the read was pinned before the load");
         let again = [key(2), key(2)];
         load(&mut cache, &again, Timestamp(4), true);
-        let held: usize = cache.parts.iter().map(|part| part.young.len() + part.old.len()).sum();
+        let held: usize = cache.parts.iter().map(|part| part.entries.len()).sum();
         assert_eq!((cache.get(&key(2)), held), (Some(live(4)), 2), "each key once");
     }
 }

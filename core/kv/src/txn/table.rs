@@ -329,12 +329,8 @@ impl Transaction {
             });
             all.stale(to, |span, valid_to| covered(buffer, span, valid_to))
         };
-        for (shard, spans) in stale {
-            if !self.refresh_spans(shard, spans, to).await? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let checks = stale.into_iter().map(|(shard, spans)| self.refresh_spans(shard, spans, to));
+        Ok(try_join_all(checks).await?.into_iter().all(|is_valid| is_valid))
     }
 
     /// Fails if a single statement has written to a table that was locked since. The holder has not waited for the statement,

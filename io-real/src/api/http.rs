@@ -516,3 +516,29 @@ async fn neon_query(mut exchange: Exchange) -> Answer {
         Err(error) => Err(Failure(Some(StatusCode::BAD_REQUEST), error)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use shardforge_core::base::error::sqlstate;
+
+    use super::*;
+
+    #[test]
+    fn only_a_small_item_is_encoded_on_the_thread_of_the_api() {
+        let item = |bytes| {
+            let error = SqlError::new(sqlstate::INTERNAL_ERROR, "x".repeat(bytes));
+            stream_item(ApiEvent::Answer(Err(error)), Encoding::Protobuf.style())
+        };
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let _entered = runtime.enter();
+        let (gate, closed) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || closed.recv());
+        assert!(encode_item(Encoding::Protobuf, item(100)).now_or_never().is_some());
+        let mut large = Box::pin(encode_item(Encoding::Protobuf, item(2 * SMALL_ITEM_BYTES_MAX)));
+        assert!(large.as_mut().now_or_never().is_none());
+        drop(gate);
+        assert!(2 * SMALL_ITEM_BYTES_MAX < runtime.block_on(large).unwrap().len());
+    }
+}

@@ -211,3 +211,22 @@ fn join(replies: Vec<ReadReply>) -> ReadReply {
         false => ReadReply::Filtered { reply: Box::new(join(inner)), skipped: all_skipped },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_are_skipped_only_while_most_of_them_miss() {
+        let forecast = MissForecast::default();
+        let attempts = |has_missed| {
+            let attempted = (0..800).filter(|_| !forecast.skips_attempt());
+            attempted.inspect(|_| forecast.record(has_missed)).count()
+        };
+        assert_eq!(attempts(false), 800);
+        attempts(true);
+        assert_eq!(attempts(true), 800 / ATTEMPT_EVERY as usize);
+        attempts(false);
+        assert_eq!(attempts(false), 800);
+    }
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
+use shardforge_core::sql::context::server::AnalyticSettings;
 use shardforge_io_sim::aimed::{FaultAction, FaultTarget};
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::{Cluster, Fault, FaultClass, FaultPlan};
@@ -123,6 +124,10 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
     }
     if extras.contains(&Extra::Analytics) {
         analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);
+        // Each block takes a round trip. The bounds under lasting conditions assume those of production.
+        if extras.contains(&Extra::Lasting) {
+            cluster.config.tuning.sql.analytic.block_rows = AnalyticSettings::default().block_rows;
+        }
     }
     if extras.contains(&Extra::Spills) {
         let size = Rng::stream(run.seed, "spill size").below(3);

@@ -1,0 +1,85 @@
+"""Layouts: planner settings, extra indexes and physical orders of rows for PostgreSQL.
+
+A layout does not change the meaning of a case. So PostgreSQL's outcome in each layout is legal.
+"""
+
+import random
+import re
+from dataclasses import dataclass
+
+SCANS = ("seqscan", "indexscan", "bitmapscan")
+JOINS = ("nestloop", "hashjoin", "mergejoin")
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The default layout leaves the setup and the planner unchanged."""
+
+    # The only kind of scan and of join that the planner may use, if it has a choice.
+    scan: str | None = None
+    join: str | None = None
+    # The rows are inserted in reverse order, after a shuffle with this seed if there is one.
+    is_reversed: bool = False
+    shuffle: int | None = None
+    # Each table has free space before its rows, so a scan finds new row versions first.
+    has_gaps: bool = False
+    # Extra indexes return the rows in this order of their ids: "asc" or "desc".
+    index_order: str | None = None
+
+    def settings(self):
+        """Returns the statements that configure the planner of a session."""
+        disabled = []
+        if self.scan:
+            disabled += [scan for scan in SCANS if scan != self.scan]
+        if self.join:
+            disabled += [join for join in JOINS if join != self.join]
+        return [f"set enable_{name} = off" for name in disabled]
+
+    def setup_queries(self, setup):
+        """Returns the queries that run the setup of a case in this layout."""
+        positions = [at for at, sql in enumerate(setup) if sql.startswith("insert into")]
+        rows = [setup[at] for at in positions]
+        if self.shuffle is not None:
+            random.Random(self.shuffle).shuffle(rows)
+        if self.is_reversed:
+            rows.reverse()
+        statements = list(setup)
+        for at, row in zip(positions, rows):
+            statements[at] = row
+
+        tables = re.findall(r"create table (\w+) \(id int", "\n".join(setup))
+        if self.index_order:
+            for table in tables:
+                for prefix in ("", "u, ", "ref, ", "v, "):
+                    statements.append(f"create index on {table} ({prefix}id {self.index_order})")
+        if not (self.has_gaps and tables and positions):
+            return ["; ".join(statements)]
+
+        for table in tables:
+            filler = f"insert into {table} (id) select n * 100 from generate_series(-12, 12) n"
+            statements.insert(positions[0], f"{filler} where n <> 0; delete from {table}")
+        return ["; ".join(statements), f"vacuum (index_cleanup on) {', '.join(tables)}"]
+
+
+DEFAULT = Layout()
+
+# The judge tries these layouts before it reports a difference.
+ALTERNATIVES = (
+    Layout("seqscan", "hashjoin", is_reversed=True),
+    Layout("indexscan", "nestloop", index_order="asc"),
+    Layout("indexscan", "nestloop", index_order="desc"),
+    Layout("seqscan", "nestloop", has_gaps=True),
+    Layout("seqscan", "mergejoin", shuffle=1, has_gaps=True),
+    Layout("bitmapscan", "nestloop", shuffle=1, is_reversed=True),
+)
+
+
+def draw_layout(seed):
+    """Returns a random layout, for the check of the judge."""
+    rng = random.Random(f"layout {seed}")
+    return Layout(
+        scan=rng.choice(SCANS),
+        join=rng.choice(JOINS),
+        shuffle=rng.getrandbits(32),
+        has_gaps=rng.random() < 0.2,
+    )

@@ -80,7 +80,7 @@ knobs! {
     /// Keys in one request to a store. Reading them takes about one slice of the node's thread.
     keys_read_max: usize = limit::KEYS_READ_MAX, 2..=32;
     /// How long a new leader waits until all nodes have reported their advisory locks.
-    advisory_grace: Duration = 2_000, 1_000..=4_000;
+    advisory_grace: Duration = 2_000, 1_000..=4_000, rounds 8;
     /// How long a request that must not wait for locks waits for the reports. It is then repeated.
     advisory_report_wait: Duration = 1_000, 20..=1_000;
     /// Written keys of the catalog that a leader keeps.

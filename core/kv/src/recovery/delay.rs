@@ -14,6 +14,8 @@ const PERIODS: usize = 10;
 const PERIODS_KEPT: u64 = 60;
 /// The usual delay is the median of so many periods.
 const USUAL_PERIODS: usize = 3;
+/// A stall is frequent if so many of the kept periods have one.
+const FREQUENT_PERIODS: usize = 3;
 /// The second longest stall counts with one part in so many. Each timeout has at least as many rounds.
 const STALL_PARTS: u32 = 4;
 
@@ -69,6 +71,15 @@ impl DelayEstimate {
         self.second_longest(PERIODS)
     }
 
+    /// Returns the expected delay, or one that many of the kept periods have reached. Unlike [`Self::expected`], it does not fall
+    /// when frequent stalls pause by chance.
+    pub fn frequent(&self) -> Duration {
+        let mut samples = Vec::from_iter(self.earlier.iter().map(|(_, sample)| *sample));
+        samples.sort_unstable();
+        let frequent = samples.into_iter().nth_back(FREQUENT_PERIODS - 1).unwrap_or_default();
+        frequent.min(knob::round_max()).max(self.expected())
+    }
+
     fn second_longest(&self, periods: usize) -> Duration {
         let two_longest = |[first, second]: [Duration; 2], (_, sample): &(u64, Duration)| {
             [first.max(*sample), second.max(first.min(*sample))]
@@ -99,6 +110,17 @@ mod tests {
         assert_eq!(expected_after(&[1, 1, 3_000]), 1);
         assert_eq!(expected_after(&[2_000, 1, 1, 3_000, 1]), 500);
         assert_eq!(expected_after(&[60_000, 60_000]), knob::round_max().as_millis());
+    }
+
+    #[test]
+    fn frequent_stalls_count_in_full_between_them() {
+        let mut estimate = DelayEstimate::default();
+        let frequent_ms = [80, 1, 1, 80, 1, 1, 80, 1, 1].map(|ms| {
+            estimate.record(Duration::from_millis(ms));
+            estimate.end_period();
+            estimate.frequent().as_millis()
+        });
+        assert_eq!(frequent_ms[4..], [20, 20, 80, 80, 80]);
     }
 
     #[test]

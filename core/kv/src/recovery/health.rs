@@ -243,7 +243,7 @@ impl HealthChecker {
 
     /// Whether a peer is much slower than this node. As a leader it would lose its term to faster followers.
     pub fn is_faster_than(&self, peer: &HealthReport) -> bool {
-        let local_delay = self.stall_delay.expected().max(self.sync_delay.expected());
+        let local_delay = self.stall_delay.frequent().max(self.sync_delay.expected());
         is_much_longer(peer.delay.max(peer.sync_delay), local_delay)
     }
 

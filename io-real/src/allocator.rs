@@ -13,7 +13,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::collections::VecDeque;
-use std::ffi::{c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI32, AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -162,6 +162,25 @@ pub fn release_free_pages() {
     unsafe { mallctl(c"arena.4096.purge".as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
 }
 
+/// Returns the bytes that this thread has allocated, less those that it has freed. jemalloc counts both anyway.
+fn thread_bytes() -> isize {
+    thread_local! {
+        static COUNTERS: [*const u64; 2] =
+            [c"thread.allocatedp", c"thread.deallocatedp"].map(counter_of_thread);
+    }
+    // SAFETY: the counters live as long as their thread, and no other thread changes them.
+    COUNTERS.with(|&[allocated, freed]| unsafe { (*allocated).wrapping_sub(*freed) as isize })
+}
+
+fn counter_of_thread(name: &CStr) -> *const u64 {
+    // jemalloc leaves the pointer unchanged if it has no such counter.
+    let mut counter: *const u64 = &0;
+    let mut bytes = size_of_val(&counter);
+    // SAFETY: both controls return a pointer, and `bytes` is its size.
+    unsafe { mallctl(name.as_ptr(), (&raw mut counter).cast(), &raw mut bytes, null_mut(), 0) };
+    counter
+}
+
 /// The accounts of the process. Their counts stay zero unless [`CountingAllocator`] is the global allocator.
 #[derive(Debug)]
 pub struct AllocatorMeter {
@@ -192,6 +211,10 @@ impl HeapMeter for AllocatorMeter {
         usize::try_from(COUNTS[usize::from(account.0)].load(Relaxed)).unwrap_or(0) * POINT_BYTES
     }
 
+    fn thread_counter(&self) -> fn() -> isize {
+        thread_bytes
+    }
+
     fn free(&self) -> FreeMemory {
         self.memory.free()
     }
@@ -210,6 +233,20 @@ mod tests {
     use std::sync::atomic::AtomicPtr;
 
     use super::*;
+
+    #[test]
+    fn the_counter_of_a_thread_follows_its_blocks() {
+        let layout = Layout::array::<u8>(4 << 20).unwrap();
+        let before = thread_bytes();
+        // SAFETY: the layout has a size, and the block is freed once.
+        let held = unsafe {
+            let block = CountingAllocator.alloc(layout);
+            let held = thread_bytes() - before;
+            CountingAllocator.dealloc(std::hint::black_box(block), layout);
+            held
+        };
+        assert_eq!([held, thread_bytes() - before], [4 << 20, 0]);
+    }
 
     #[test]
     fn blocks_of_any_size_count_until_any_thread_frees_them() {

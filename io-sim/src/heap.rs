@@ -41,6 +41,10 @@ impl HeapMeter for DrawnHeap {
         if is_excess { usize::MAX } else { 0 }
     }
 
+    fn thread_counter(&self) -> fn() -> isize {
+        || 0 // `bytes` draws the whole count
+    }
+
     fn free(&self) -> FreeMemory {
         FreeMemory::UNLIMITED
     }

@@ -106,6 +106,14 @@ impl RoleLedger {
         share.sum.get_or_init(|| Arc::clone(sums.entry(key).or_default()));
     }
 
+    /// Returns the role that holds the most memory of one kind, and the bytes. Work without a role is left out.
+    pub fn largest(&self) -> Option<(String, usize)> {
+        let sums = self.sums.lock();
+        let held = sums.iter().map(|((role, _), sum)| (sum.load(Relaxed), role));
+        let (bytes, role) = held.filter(|(bytes, role)| 0 < *bytes && !role.is_empty()).max()?;
+        Some((role.clone(), bytes))
+    }
+
     /// Runs a parser, and gives it its part of the free memory in bytes.
     pub fn parsing<T>(&self, free: FreeMemory, parse: impl FnOnce(usize) -> T) -> T {
         let place = Arc::clone(&self.parsers);
@@ -150,6 +158,9 @@ pub trait HeapMeter: std::fmt::Debug + Send + Sync {
     /// Returns the size of the blocks that an account has allocated and that are not freed.
     fn bytes(&self, account: HeapAccount) -> usize;
 
+    /// Returns a function for the bytes that the calling thread has allocated and not freed. Only differences of its results count.
+    fn thread_counter(&self) -> fn() -> isize;
+
     /// Returns the free memory of the node.
     fn free(&self) -> FreeMemory;
 
@@ -189,6 +200,7 @@ mod tests {
         assert_eq!(share("bob", MemoryKind::Kept).resize(MIB), MIB);
         assert_eq!(share("ann", MemoryKind::Transient).resize(MIB), MIB);
         assert_eq!(first.resize(2 * MIB), 3 * MIB);
+        assert_eq!(ledger.largest(), Some(("ann".to_owned(), 3 * MIB)));
         drop(first);
         assert_eq!(second.resize(MIB), MIB);
         assert_eq!(ledger.sums.lock().len(), 2);

@@ -2,14 +2,20 @@
 //!
 //! The sizes are estimates. Each owner holds a `KeptMemory`, so its share ends when it is dropped.
 
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::Context;
 
-use crate::prepared::{PortalState, Prepared, Work};
-use crate::session::Session;
+use crate::prepared::{Portal, PortalState, Prepared, Work};
+use crate::session::{End, Session};
 use shardforge_base::error::SqlError;
+use shardforge_base::limit;
 use shardforge_execute::planned::Planned;
 use shardforge_kv::knob;
 use shardforge_sql::context::objects::{KeptMemory, TREE_BYTES_PER_BYTE};
+use shardforge_sql::protocol::ClientRequest;
 
 impl Prepared {
     /// Returns the estimated memory of the text, the syntax tree and the plan.
@@ -39,7 +45,52 @@ impl Prepared {
     }
 }
 
+impl Portal {
+    /// Returns the estimated memory of its parameters and operators, and of its statement unless that is counted itself.
+    fn size_bytes(&self) -> Result<usize, SqlError> {
+        let running = match &self.state {
+            PortalState::Running(cursor) => cursor.size_bytes(),
+            PortalState::Declared(cursor) => cursor.enter()?.source_bytes(),
+            PortalState::Fresh | PortalState::Done => 0,
+        };
+        let is_counted = self.prepared.memory.borrow().is_some();
+        let statement = if is_counted { 0 } else { self.prepared.size_bytes() };
+        let parameters: usize = self.parameters.iter().map(|value| value.size_bytes()).sum();
+        Ok(statement + parameters + running)
+    }
+}
+
+/// Returns the entry without a name. It sorts first.
+#[inline]
+fn unnamed<T>(entries: &BTreeMap<String, T>) -> Option<&T> {
+    entries.first_key_value().filter(|(name, _)| name.is_empty()).map(|(_, entry)| entry)
+}
+
 impl Session {
+    /// Returns the estimated memory of the unnamed statement and of the unnamed portal. They have no quota.
+    #[inline]
+    pub(crate) fn unnamed_bytes(&self) -> usize {
+        let portal = unnamed(&self.portals).and_then(|portal| portal.size_bytes().ok());
+        portal.unwrap_or(0) + unnamed(&self.statements).map_or(0, |prepared| prepared.size_bytes())
+    }
+
+    /// Waits for a message while the session holds `bytes` outside of its quota. A shortage of memory ends the session.
+    pub(crate) async fn next_message_holding(
+        &mut self,
+        bytes: usize,
+    ) -> Result<ClientRequest, End> {
+        // The estimate can be far too high, so it must not reach the limit of a statement.
+        let bytes = bytes.min(limit::SESSION_MEMORY_MAX);
+        let inbox = Rc::clone(&self.inbox);
+        let mut next = pin!(self.next_message_in_time());
+        let limited = |task: &mut Context<'_>| {
+            inbox.heap.poll(task, || bytes, |task| next.as_mut().poll(task).map(Ok))
+        };
+        let result = poll_fn(limited).await;
+        inbox.heap.restart();
+        result.map_err(End::Fatal)?
+    }
+
     /// Reserves memory of the session until the result is dropped.
     ///
     /// # Errors
@@ -61,17 +112,10 @@ impl Session {
             return Ok(());
         }
         let Some(portal) = self.portals.get_mut(name) else { return Ok(()) };
-        let running = match &portal.state {
-            PortalState::Running(cursor) => cursor.size_bytes(),
-            PortalState::Declared(cursor) => cursor.enter()?.source_bytes(),
-            PortalState::Fresh | PortalState::Done => 0,
-        };
-        let is_counted = portal.prepared.memory.borrow().is_some();
-        let statement = if is_counted { 0 } else { portal.prepared.size_bytes() };
-        let parameters: usize = portal.parameters.iter().map(|value| value.size_bytes()).sum();
+        let bytes = name.len() + portal.size_bytes()?;
         let memory = portal.memory.get_or_insert_with(|| KeptMemory::new(&self.objects));
         memory.remove(memory.bytes());
-        let added = memory.add(name.len() + statement + parameters + running);
+        let added = memory.add(bytes);
         if added.is_err() {
             self.portals.remove(name);
         }

@@ -18,6 +18,7 @@ use crate::replies::Replies;
 use crate::transaction::{Block, Transactions};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::limit::STATEMENT_HEAP_MIN;
 use shardforge_base::time::Mono;
 use shardforge_kv::step::{Sleep, StepHandle, TaskClass};
 use shardforge_kv::txn::advisory::AdvisoryLocks;
@@ -250,6 +251,14 @@ impl Session {
         if self.transactions.open.is_none() {
             self.services.clock.set_class(TaskClass::Starting);
         }
+        match self.unnamed_bytes() {
+            ..=STATEMENT_HEAP_MIN => self.next_message_in_time().await,
+            bytes => Box::pin(self.next_message_holding(bytes)).await,
+        }
+    }
+
+    /// Waits for a message, at most as long as the session may be idle.
+    pub(crate) async fn next_message_in_time(&mut self) -> Result<ClientRequest, End> {
         let limit = self.idle_limit().map(|limit| (self.services.clock.clone(), limit));
         let next = self.next_message(self.in_extended_batch);
         match limit {

@@ -31,6 +31,8 @@ use shardforge_session::majority::no_majority;
 
 /// The alarm lasts so long after the last panic of a statement.
 const PANIC_ALARM: std::time::Duration = std::time::Duration::from_secs(600);
+/// How long the alarm for a shortage of memory outlasts it.
+const MEMORY_ALARM: std::time::Duration = std::time::Duration::from_secs(30);
 
 type Problems = BTreeMap<Problem, String>;
 
@@ -46,6 +48,8 @@ pub(super) struct Recovery {
     pub(super) scrub_pace: Rc<Mutex<()>>,
     /// Why the last configuration was refused.
     pub(super) refused_configuration: RefCell<Option<String>>,
+    /// When the node was last short of memory, and the text of its alarm.
+    shortage: RefCell<Option<(Mono, String)>>,
     /// Why QUIC fails, for each address whose link uses gRPC instead.
     fallbacks: RefCell<BTreeMap<String, String>>,
     /// The disk is nearly exhausted, and the other replicas can commit without this one.
@@ -84,6 +88,7 @@ impl Recovery {
             drops_entries,
             needs_space,
             is_reclaiming,
+            shortage: RefCell::default(),
             fallbacks: RefCell::default(),
             recovers_until: Cell::default(),
             shortens_log: Cell::new(false),
@@ -126,6 +131,7 @@ pub(super) fn tick(shared: &Rc<Shared>) {
             .map(|reason| (Problem::InvalidConfiguration, reason)),
     );
     examine_statements(shared, &mut problems);
+    examine_memory(shared, &mut problems);
     examine_peers(shared, &topology, &mut problems);
     examine_speed(shared, &mut problems);
     examine_disks(shared, &topology, &mut problems);
@@ -184,7 +190,7 @@ fn report(shared: &Shared) -> HealthReport {
         .collect();
     HealthReport {
         space: space_level(shared),
-        delay: health.stall_delay.expected(),
+        delay: health.stall_delay.frequent(),
         was_slow: health.was_slow(shared.step.now().mono),
         replicas,
         revision: shared.topology().revision,
@@ -345,6 +351,21 @@ fn examine_statements(shared: &Shared, problems: &mut Problems) {
             format!("a statement has failed with an internal error, {count} since the start");
         problems.insert(Problem::StatementPanic, context);
     }
+}
+
+fn examine_memory(shared: &Shared, problems: &mut Problems) {
+    let Some(heap) = &shared.config.heap else { return };
+    let now = shared.step.now().mono;
+    let mut shortage = shared.recovery.shortage.borrow_mut();
+    if heap.free().is_short() {
+        let holder = heap.roles().largest().map(|(role, bytes)| {
+            format!("end sessions of the role \"{role}\", which holds {} MiB, or ", bytes >> 20)
+        });
+        let remedy = format!("{}raise cluster.memory_size", holder.unwrap_or_default());
+        *shortage = Some((now, format!("this node is short of memory: {remedy}")));
+    }
+    shortage.take_if(|(last, _)| MEMORY_ALARM <= now.since(*last));
+    problems.extend(shortage.iter().map(|(_, context)| (Problem::Memory, context.clone())));
 }
 
 fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) {

@@ -95,6 +95,8 @@ pub enum Problem {
     TimestampOffset,
     /// A statement has panicked recently.
     StatementPanic,
+    /// The node has been short of memory recently.
+    Memory,
     /// A job has failed without its client, or the node runs no jobs.
     Job,
     /// The shard is too large, and one hash has nearly all its bytes.
@@ -157,7 +159,7 @@ impl DatabaseError {
             | Problem::WrongClock
             | Problem::ClockStep
             | Problem::TimestampOffset => ErrorFamily::Configuration,
-            Problem::StatementPanic | Problem::Job => ErrorFamily::Query,
+            Problem::StatementPanic | Problem::Memory | Problem::Job => ErrorFamily::Query,
         }
     }
 
@@ -186,6 +188,7 @@ impl DatabaseError {
             | Problem::Replication
             | Problem::Indivisible(_)
             | Problem::StatementPanic
+            | Problem::Memory
             | Problem::Job
             | Problem::InvalidConfiguration => RecoveryStrategy::Wait,
         }

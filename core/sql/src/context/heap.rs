@@ -1,7 +1,8 @@
 //! Limits the memory that the allocator has counted for a statement. This covers the structures that no budget counts.
 //!
-//! The limit is checked where a statement pauses or waits, so it ends the statement as a timeout does. The count
-//! begins with the first check. Most statements end before it, and their allocations then cost nothing more.
+//! The limit is checked where a statement pauses or waits, so it ends the statement as a timeout does. The account
+//! is charged from the first check on. Most statements end before it, and their allocations then cost nothing more. What the
+//! thread has allocated for the statement until then counts up to its end.
 //!
 //! While the node is short of memory, a statement can hold only a part of what is still free. So the largest one ends first.
 //! A large statement repeats the check while it waits.
@@ -30,8 +31,9 @@ pub struct HeapLimit {
     account: HeapAccount,
     /// The lowest count since the first check of the statement.
     base_bytes: Cell<Option<usize>>,
-    /// The size of the statement's text, if it is long.
-    text_bytes: Cell<usize>,
+    /// What the account lacks: a long text, and the growth of the thread's memory before the first check.
+    early_bytes: Cell<isize>,
+    thread_counter: Option<fn() -> isize>,
     /// The statement has exceeded the limit. Its rollback must not fail for the client's input.
     has_failed: Cell<bool>,
     share: RoleShare,
@@ -52,9 +54,10 @@ impl HeapLimit {
         let meter = services.config.heap.clone();
         Self {
             account: meter.as_ref().map(|meter| meter.open()).unwrap_or_default(),
+            thread_counter: meter.as_ref().map(|meter| meter.thread_counter()),
             meter,
             base_bytes: Cell::new(None),
-            text_bytes: Cell::new(0),
+            early_bytes: Cell::new(0),
             has_failed: Cell::new(false),
             share: RoleShare::default(),
             clock: Some(services.clock.clone()),
@@ -75,7 +78,7 @@ impl HeapLimit {
     #[inline]
     pub fn restart(&self) {
         self.base_bytes.set(None);
-        self.text_bytes.set(0);
+        self.early_bytes.set(0);
         self.has_failed.set(false);
         self.share.resize(0);
     }
@@ -84,40 +87,55 @@ impl HeapLimit {
     #[inline]
     pub fn add_text(&self, text: &str) {
         if LONG_TEXT_BYTES <= text.len() {
-            self.text_bytes.set(text.len());
+            self.early_bytes.set(text.len().cast_signed());
             self.counted_bytes();
         }
     }
 
     /// Polls a part of the statement. Fails with 53200 if the part is not complete and the statement holds too much.
     ///
-    /// `queued_bytes` returns the size of the client's messages that wait for the statement.
+    /// `input_bytes` returns the memory of the client's messages that the session holds.
     #[inline(always)]
     pub fn poll<T>(
         &self,
         task: &mut Context<'_>,
-        queued_bytes: impl FnOnce() -> usize,
+        input_bytes: impl FnOnce() -> usize,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<Result<T, SqlError>>,
     ) -> Poll<Result<T, SqlError>> {
-        let account = self.base_bytes.get().map(|_| self.account).unwrap_or_default();
+        let (account, counter) = match self.base_bytes.get() {
+            Some(_) => (self.account, None),
+            None => (HeapAccount::default(), self.thread_counter),
+        };
+        let before = counter.map_or(0, |counter| counter());
         let polled = account.charging(|| poll(task));
+        if let Some(counter) = counter {
+            self.add_early(counter().wrapping_sub(before));
+        }
         if polled.is_pending() {
-            self.check(task, queued_bytes())?;
+            self.check(task, input_bytes())?;
         }
         polled
     }
 
-    /// Returns what the allocator has counted for the statement. The first call begins the count.
+    /// The thread's counter misses what other tasks free. So the account takes over once the statement is large.
+    #[inline]
+    fn add_early(&self, bytes: isize) {
+        self.early_bytes.update(|early| early.wrapping_add(bytes));
+        if limit::STATEMENT_HEAP_MIN.cast_signed() < self.early_bytes.get() {
+            self.share.resize(self.counted_bytes());
+        }
+    }
+
+    /// Returns the memory of the statement. The first call begins to charge the account.
     fn counted_bytes(&self) -> usize {
         let bytes = self.meter.as_ref().map_or(0, |meter| meter.bytes(self.account));
         let base_bytes = self.base_bytes.get().map_or(bytes, |base| base.min(bytes));
         self.base_bytes.set(Some(base_bytes));
-        bytes - base_bytes
+        (bytes - base_bytes).saturating_add(self.early_bytes.get().max(0).cast_unsigned())
     }
 
-    fn check(&self, task: &mut Context<'_>, queued_bytes: usize) -> Result<(), SqlError> {
-        let input_bytes =
-            if self.has_failed.get() { 0 } else { self.text_bytes.get() + queued_bytes };
+    fn check(&self, task: &mut Context<'_>, input_bytes: usize) -> Result<(), SqlError> {
+        let input_bytes = if self.has_failed.get() { 0 } else { input_bytes };
         let held_bytes = self.counted_bytes().saturating_add(input_bytes);
         if held_bytes <= limit::STATEMENT_HEAP_MIN {
             self.share.resize(0);

@@ -188,7 +188,8 @@ impl KeptMemory {
             && let Some(detail) = self.objects.excess(total, self.objects.role_share.resize(total))
         {
             self.objects.role_share.resize(total - bytes);
-            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
+            let error = SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail);
+            return Err(error.hint("Use DEALLOCATE or CLOSE, or end other sessions."));
         }
         self.objects.kept_bytes.set(total);
         self.bytes += bytes;

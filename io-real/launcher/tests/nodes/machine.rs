@@ -121,6 +121,13 @@ fn prepared_statements_of_many_sessions_leave_memory_for_others() {
     assert_eq!(node.ask("select 1"), "1");
 }
 
+/// Returns the most memory that the process has had, with the pages of its program.
+fn peak_mib(node: &Node) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    peak.trim().trim_end_matches(" kB").parse::<usize>().unwrap() >> 10
+}
+
 /// Opens a session of an ordinary role. The first call creates it.
 fn stranger(node: &Node) -> Session {
     node.ask("create role mallory login");
@@ -161,16 +168,24 @@ fn statements_that_sleep_with_their_memory_end_in_a_shortage() {
     until(|| node.ask("select count(*) from pg_locks where locktype = 'advisory'") == "1");
     // Other roles cause the shortage. Each of them keeps little.
     let text = "x".repeat(1_000_000);
-    let mut keepers = Vec::new();
-    until(|| {
-        let name = format!("keeper{}", keepers.len());
+    let keeper = |number: usize| {
+        let name = format!("keeper{number}");
         node.query(&format!("create role {name} login"));
         let mut keeper = Session::log_in(connect(&node.sql).unwrap(), &name, "postgres").unwrap();
         keeper.ask(&format!("prepare kept as select '{text}'"));
-        keepers.push(keeper);
+        keeper
+    };
+    let mut keepers = Vec::new();
+    until(|| {
+        keepers.push(keeper(keepers.len()));
         sleeper.is_finished()
     });
     sleeper.join().unwrap().assert_has("53200");
+    // The keepers go on until the monitor has seen a shortage.
+    until(|| {
+        keepers.push(keeper(keepers.len()));
+        node.log().contains("short of memory: end sessions of the role")
+    });
 }
 
 #[test]
@@ -183,9 +198,31 @@ fn a_text_whose_tokens_exceed_the_free_memory_is_refused() {
             scope.spawn(|| node.ask(&list).assert_has("53200"));
         }
     });
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    let peak_kb: usize = peak.trim().trim_end_matches(" kB").parse().unwrap();
-    assert!(peak_kb < 256 << 10, "{peak}");
+    assert!(peak_mib(node) < 256, "{}", peak_mib(node));
     assert_eq!(node.ask(&format!("select length('{}')", "x".repeat(4_000_000))), "4000000");
+}
+
+#[test]
+fn values_of_a_first_step_and_unnamed_statements_count_too() {
+    let message = |kind: &[u8], body: &[u8]| {
+        [kind, &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
+    };
+    let sleeping = message(b"Q", b"select repeat('x', 5000000), pg_sleep(60)\0");
+    let parse = format!("\0select '{}'\0\0\0", "x".repeat(2_000_000));
+    let unnamed = [message(b"P", parse.as_bytes()), message(b"S", b"")].concat();
+    for request in [sleeping, unnamed] {
+        let cluster = insecure(1, "cluster.memory_size = '192MB'");
+        let node = &cluster.nodes[0];
+        let streams = [(); 150].map(|()| {
+            let stream = connect(&node.sql).unwrap();
+            Session::log_in(stream.try_clone().unwrap(), "postgres", "postgres").unwrap();
+            stream
+        });
+        for mut stream in &streams {
+            // The node may end the connection meanwhile.
+            let _ = stream.write_all(&request);
+            until(|| node.ask("select 1") == "1");
+        }
+        assert!(peak_mib(node) < 400, "{}", peak_mib(node));
+    }
 }

@@ -171,24 +171,6 @@ fn add(
     Ok(())
 }
 
-/// Returns the name for messages of a policy that uses a column. It can belong to another table.
-pub(crate) async fn user_of(
-    column: ViewUse,
-    context: &ExecContext,
-) -> Result<Option<String>, SqlError> {
-    let catalog = context.open.catalog().await?;
-    let is_user = |policy: &&RowPolicy| policy.views().any(|view| view.uses.contains(&column));
-    for access_control in catalog.security.access_controls.values() {
-        context.tick(1 + access_control.policies.len()).await;
-        if let Some(policy) = access_control.policies.iter().find(is_user) {
-            let table = ObjectAddress::Relation(access_control.of.1);
-            let table = depend::describe(context, &catalog, table);
-            return Ok(Some(format!("policy {} on {table}", policy.name)));
-        }
-    }
-    Ok(None)
-}
-
 /// Removes the privileges of what a statement has dropped. A policy that has lost an object needs CASCADE.
 pub(crate) async fn remove_unused(
     statement: &Statement,

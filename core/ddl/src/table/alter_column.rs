@@ -5,7 +5,6 @@ use std::rc::Rc;
 use crate::common::definition::resolve_again;
 use crate::common::{default, lock};
 use crate::index::keys;
-use crate::security::policy;
 use crate::table::change::{TableChange, owned_sequences};
 use crate::table::draft::Draft;
 use crate::table::{foreign_key, sequence, storage_options};
@@ -17,7 +16,7 @@ use shardforge_planner::bind::{StoredKind, bind_conversion, bind_default, rules_
 use shardforge_planner::catalog::collation::{DEFAULT_COLLATION, FIRST_LOCALE};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use shardforge_planner::catalog::domain_default::default_of;
-use shardforge_planner::catalog::objects::{TypeRules, ViewUse};
+use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_value::datum::Datum;
@@ -428,8 +427,7 @@ async fn check_users(change: &TableChange<'_>, ordinal: usize) -> Result<(), Sql
         let message = "cannot alter type of a column used in a trigger definition";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
-    let used = ViewUse { oid: change.new.oid, column: Some(column.id) };
-    if let Some(policy) = policy::user_of(used, change.context).await? {
+    if let Some(policy) = change.policy_of(ordinal).await? {
         let message = "cannot alter type of a column used in a policy definition";
         let detail = format!("{policy} depends on column \"{}\"", column.name);
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));

@@ -317,6 +317,24 @@ impl<'a> TableChange<'a> {
         Ok(views.cloned().map(Rc::new).collect())
     }
 
+    /// Returns the name for messages of a policy that uses a column. It can belong to another table.
+    pub(crate) async fn policy_of(&self, ordinal: usize) -> Result<Option<String>, SqlError> {
+        let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
+        let catalog = self.context.open.catalog().await?;
+        for access_control in catalog.security.access_controls.values() {
+            self.context.tick(1 + access_control.policies.len()).await;
+            let mut policies = access_control.policies.iter();
+            if let Some(policy) =
+                policies.find(|policy| policy.views().any(|view| view.uses.contains(&column)))
+            {
+                let table = ObjectAddress::Relation(access_control.of.1);
+                let table = depend::describe(self.context, &catalog, table);
+                return Ok(Some(format!("policy {} on {table}", policy.name)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the routines whose bodies use a column: the OID, and the name for messages.
     pub(crate) async fn routines_of(&self, ordinal: usize) -> Result<Vec<(u32, String)>, SqlError> {
         let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };

@@ -305,21 +305,21 @@ impl Part {
             bytes_by_age[usize::from(known.age.get())] += known.size();
         }
 
-        // The younger entries get their room first.
+        // The younger entries get their space first.
         let mut left_bytes = bytes_max - bytes_max / SHARES;
-        let mut room_by_age = bytes_by_age.map(|bytes| {
-            let room = bytes.min(left_bytes);
-            left_bytes -= room;
-            room
+        let mut space_by_age = bytes_by_age.map(|bytes| {
+            let space = bytes.min(left_bytes);
+            left_bytes -= space;
+            space
         });
 
         // A table doubles if it has many removed entries, so the others move to a new one.
         let entries = HashTable::with_capacity(self.entries.len());
         let full = std::mem::replace(self, Self { entries, bytes: 0, evicted_at: evictions });
         for known in full.entries {
-            let room = &mut room_by_age[usize::from(known.age.get())];
-            if let Some(rest) = room.checked_sub(known.size()) {
-                *room = rest;
+            let space = &mut space_by_age[usize::from(known.age.get())];
+            if let Some(rest) = space.checked_sub(known.size()) {
+                *space = rest;
                 known.age.update(|age| AGE_MAX.min(age + 1));
                 self.add(known);
             }

@@ -330,6 +330,10 @@ impl Session {
         values: Vec<Option<Bytes>>,
         formats: (Vec<i16>, Vec<i16>),
     ) -> Result<(), SqlError> {
+        if statement.is_empty() && self.has_released_statement() {
+            Box::pin(self.restore_statement()).await?;
+        }
+
         // Check that the portal can be created, and that the statement can run in this transaction.
         let prepared = self.prepared(statement)?;
         if !portal.is_empty() && self.portals.contains_key(&portal) {

@@ -2,11 +2,13 @@
 //!
 //! The sizes are estimates. Each owner holds a `KeptMemory`, so its share ends when it is dropped.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Context;
+use std::time::Duration;
 
 use crate::prepared::{Portal, PortalState, Prepared, Work};
 use crate::session::{End, Session};
@@ -14,8 +16,12 @@ use shardforge_base::error::SqlError;
 use shardforge_base::limit;
 use shardforge_execute::planned::Planned;
 use shardforge_kv::knob;
+use shardforge_parser::ast::Statement;
 use shardforge_sql::context::objects::{KeptMemory, TREE_BYTES_PER_BYTE};
 use shardforge_sql::protocol::ClientRequest;
+
+/// A large unnamed statement loses its tree and its plan when its session has been idle for this time.
+const RELEASE_AFTER: Duration = Duration::from_millis(100);
 
 impl Prepared {
     /// Returns the estimated memory of the text, the syntax tree and the plan.
@@ -24,8 +30,38 @@ impl Prepared {
             Work::Planned(slot) => slot.borrow().as_ref().map(|plan| plan.bytes),
             Work::Empty | Work::Utility => None,
         };
+        if self.is_released() {
+            return self.text.len();
+        }
         // The literals are in the text and in the tree. The plan has counted its copies.
         2 * self.text.len() + planned.unwrap_or(TREE_BYTES_PER_BYTE * self.text.len())
+    }
+
+    /// Whether it lacks its syntax tree and its plan. See [`Session::next_message_holding`].
+    #[inline]
+    fn is_released(&self) -> bool {
+        self.statement.is_none() && !matches!(self.work, Work::Empty)
+    }
+
+    /// Returns the same unnamed statement with another tree or none, and without a plan.
+    fn with_tree(&self, statement: Option<Rc<Statement>>) -> Rc<Self> {
+        let work = match self.work {
+            Work::Planned(_) => Work::Planned(RefCell::default()),
+            Work::Utility => Work::Utility,
+            Work::Empty => Work::Empty,
+        };
+        Rc::new(Self {
+            text: Rc::clone(&self.text),
+            statement,
+            work,
+            parameters: self.parameters.clone(),
+            literals: self.literals.clone(),
+            rules: self.rules.clone(),
+            fields: self.fields.clone(),
+            counters: self.counters.clone(),
+            line: None,
+            memory: RefCell::default(),
+        })
     }
 
     /// Keeps a plan for the next execution, unless it is larger than the last one and the session has no memory left.
@@ -74,21 +110,57 @@ impl Session {
         portal.unwrap_or(0) + unnamed(&self.statements).map_or(0, |prepared| prepared.size_bytes())
     }
 
-    /// Waits for a message while the session holds `bytes` outside of its quota. A shortage of memory ends the session.
-    pub(crate) async fn next_message_holding(
-        &mut self,
-        bytes: usize,
-    ) -> Result<ClientRequest, End> {
+    /// Waits for a message while the unnamed statement or portal is large. A shortage of memory ends the session.
+    ///
+    /// Few clients run that statement again, and a pool would keep one in each connection. So only its text outlasts a pause.
+    pub(crate) async fn next_message_holding(&mut self) -> Result<ClientRequest, End> {
+        let whole_bytes = self.unnamed_bytes();
+        let may_release = !self.in_extended_batch && !self.is_of_call;
+        let whole = self.statements.get_mut("").filter(|_| may_release).map(|prepared| {
+            let released = prepared.with_tree(None);
+            std::mem::replace(prepared, released)
+        });
+        let whole = RefCell::new(whole);
+        let released_bytes = self.unnamed_bytes();
         // The estimate can be far too high, so it must not reach the limit of a statement.
-        let bytes = bytes.min(limit::SESSION_MEMORY_MAX);
-        let inbox = Rc::clone(&self.inbox);
-        let mut next = pin!(self.next_message_in_time());
-        let limited = |task: &mut Context<'_>| {
-            inbox.heap.poll(task, || bytes, |task| next.as_mut().poll(task).map(Ok))
+        let bytes = || match *whole.borrow() {
+            Some(_) => whole_bytes.min(limit::SESSION_MEMORY_MAX),
+            None => released_bytes.min(limit::SESSION_MEMORY_MAX),
         };
-        let result = poll_fn(limited).await;
+
+        let inbox = Rc::clone(&self.inbox);
+        let mut pause = pin!(self.services.clock.sleep(RELEASE_AFTER));
+        let result = {
+            let mut next = pin!(self.next_message_in_time());
+            let limited = |task: &mut Context<'_>| {
+                let is_short = inbox.heap.is_short();
+                whole.borrow_mut().take_if(|_| is_short || pause.as_mut().poll(task).is_ready());
+                inbox.heap.poll(task, bytes, |task| next.as_mut().poll(task).map(Ok))
+            };
+            poll_fn(limited).await
+        };
         inbox.heap.restart();
+        self.statements.extend(whole.take().map(|whole| (String::new(), whole)));
         result.map_err(End::Fatal)?
+    }
+
+    /// Whether the unnamed statement must be parsed again before a Bind.
+    #[inline]
+    pub(crate) fn has_released_statement(&self) -> bool {
+        unnamed(&self.statements).is_some_and(|prepared| prepared.is_released())
+    }
+
+    /// Gives the unnamed statement its syntax tree back. Its execution plans it again.
+    ///
+    /// # Errors
+    ///
+    /// 53200 if the node has no memory for the tree, and 57014 if the client cancels.
+    pub(crate) async fn restore_statement(&mut self) -> Result<(), SqlError> {
+        let released = self.prepared("")?;
+        let parsed = self.parsed(&released.text, shardforge_parser::parse_one).await?;
+        let tree = parsed.map(|parsed| Rc::new(parsed.statement));
+        self.statements.insert(String::new(), released.with_tree(tree));
+        Ok(())
     }
 
     /// Reserves memory of the session until the result is dropped.

@@ -92,7 +92,7 @@ pub(crate) struct Session {
     pub(crate) has_notices: bool,
     /// Whether the current message belongs to an extended batch. Its replies are then sent at the end of the batch,
     /// as in PostgreSQL.
-    in_extended_batch: bool,
+    pub(crate) in_extended_batch: bool,
     pub(crate) statement_deadline: Option<Mono>,
     pub(crate) sequences: Rc<SequenceMemory>,
     pub(crate) temporary: Rc<TemporaryObjects>,
@@ -253,7 +253,7 @@ impl Session {
         }
         match self.unnamed_bytes() {
             ..=STATEMENT_HEAP_MIN => self.next_message_in_time().await,
-            bytes => Box::pin(self.next_message_holding(bytes)).await,
+            _ => Box::pin(self.next_message_holding()).await,
         }
     }
 

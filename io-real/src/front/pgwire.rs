@@ -365,8 +365,15 @@ impl Client {
     async fn converse(&mut self) {
         let share = RoleShare::default();
         self.admission.memory.roles.enter(&share, &self.user, MemoryKind::Transient);
+        let mut longest_bytes = 0;
         loop {
+            longest_bytes = longest_bytes.max(self.buffer.len());
             self.take_requests().await;
+            // The rest of a buffer keeps all of its block.
+            if HELD_BYTES_MIN.max(2 * self.buffer.len()) < longest_bytes {
+                self.buffer = self.buffer[..].into();
+                longest_bytes = 0;
+            }
             let buffered_bytes = self.buffer.len() + self.connection.unsent_bytes();
             let role_bytes = share.resize(buffered_bytes);
             if let Err(error) = self.admission.check_memory(buffered_bytes, role_bytes) {

@@ -74,6 +74,11 @@ impl HeapLimit {
         }
     }
 
+    /// Whether the node is short of memory.
+    pub fn is_short(&self) -> bool {
+        self.meter.as_ref().is_some_and(|meter| meter.free().is_short())
+    }
+
     /// Excludes the memory that earlier statements have left. It is within the quota of a session or of a cache.
     #[inline]
     pub fn restart(&self) {

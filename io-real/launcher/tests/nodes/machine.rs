@@ -203,14 +203,15 @@ fn a_text_whose_tokens_exceed_the_free_memory_is_refused() {
 }
 
 #[test]
-fn values_of_a_first_step_and_unnamed_statements_count_too() {
+fn first_steps_unnamed_statements_and_past_messages_do_not_fill_a_node() {
     let message = |kind: &[u8], body: &[u8]| {
         [kind, &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
     };
     let sleeping = message(b"Q", b"select repeat('x', 5000000), pg_sleep(60)\0");
     let parse = format!("\0select '{}'\0\0\0", "x".repeat(2_000_000));
     let unnamed = [message(b"P", parse.as_bytes()), message(b"S", b"")].concat();
-    for request in [sleeping, unnamed] {
+    let comment = message(b"Q", format!("select 1 /*{}*/\0", "x".repeat(4_000_000)).as_bytes());
+    for request in [sleeping, unnamed, comment] {
         let cluster = insecure(1, "cluster.memory_size = '192MB'");
         let node = &cluster.nodes[0];
         let streams = [(); 150].map(|()| {
@@ -225,4 +226,22 @@ fn values_of_a_first_step_and_unnamed_statements_count_too() {
         }
         assert!(peak_mib(node) < 400, "{}", peak_mib(node));
     }
+}
+
+#[test]
+fn an_idle_pool_keeps_only_the_texts_of_its_unnamed_statements() {
+    let cluster = insecure(1, "cluster.memory_size = '256MB'");
+    let node = &cluster.nodes[0];
+    node.query("create table t (k int, v text)");
+    let parse = format!("\0insert into t values {}(1, 'a')\0\0\0", "(1, 'abc'),".repeat(19_999));
+    let run = [("B", "\0\0\0\0\0\0\0\0"), ("E", "\0\0\0\0\0"), ("S", "")];
+    let mut pool = [(); 25].map(|()| node.session("postgres"));
+    for session in &mut pool {
+        assert_eq!(
+            session.exchange(&[&[("P", &*parse)], &run[..]].concat()).unwrap(),
+            "INSERT 0 20000"
+        );
+    }
+    assert_eq!(pool[0].exchange(&run).unwrap(), "INSERT 0 20000");
+    assert!(pool.iter_mut().all(|session| session.ask("select count(*) from t") == "520000"));
 }

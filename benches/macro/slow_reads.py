@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Compares one node with PostgreSQL on a disk that needs 1 ms for each read.
 
-    SHARDFORGE_BIN=… benches/macro/slow_reads.py [--rows 3000000] [--secs 10] [--warm]
+    SHARDFORGE_BIN=… benches/macro/slow_reads.py [--rows 3000000] [--secs 10] [--fill-secs 30] [--warm]
 
-The table has random keys and rows of 400 bytes. The caches follow its size: with 3,000,000 rows the node has its default block and row
-caches, and PostgreSQL their sum. A load of 32 clients first runs once to fill them. `select 1` is the median of a further client.
+The table has random keys and rows of 400 bytes. The caches follow its size: with 3,000,000 rows the node has 128 MB for blocks and 256 MB
+for rows, and PostgreSQL their sum. A load of 32 clients first runs for `--fill-secs` to fill them. `select 1` is the median of a further client.
 With --warm no read is delayed, so a miss of those caches is served by the page cache.
 """
 
@@ -52,8 +52,8 @@ def load(port, path):
 
 def measure(port, script, clients, flags):
     """Returns the statements per second, and the milliseconds of `select 1` meanwhile."""
-    def run():
-        return client("pgbench", port, "-n", "-Mprepared", "-f-", f"-Drows={flags.rows}", "-c", clients, "-T", flags.secs, input=script)
+    def run(secs):
+        return client("pgbench", port, "-n", "-Mprepared", "-f-", f"-Drows={flags.rows}", "-c", clients, "-T", secs, input=script)
 
     def probe():
         while not is_over.wait(0.01):
@@ -62,11 +62,11 @@ def measure(port, script, clients, flags):
             times.append(time.monotonic() - began)
 
     if 1 < clients:
-        run()
+        run(flags.fill_secs)
     connection, is_over, times = Connection("postgres", port), threading.Event(), []
     prober = threading.Thread(target=probe, daemon=True)
     prober.start()
-    output = run()
+    output = run(flags.secs)
     is_over.set()
     prober.join()
     return float(re.search(r"tps = ([\d.]+)", output)[1]), 1000 * statistics.median(times)
@@ -80,6 +80,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=3_000_000)
     parser.add_argument("--secs", type=int, default=10)
+    parser.add_argument("--fill-secs", type=int, default=30)
     parser.add_argument("--warm", action="store_true")
     flags = parser.parse_args()
     block_mb = max(1, 128 * flags.rows // 3_000_000)

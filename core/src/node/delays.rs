@@ -60,7 +60,7 @@ pub(super) fn adapt(shared: &Rc<Shared>) {
     // Leaders follow the distance alone.
     let mut distances = round_trips.clone();
     for (id, round_trip) in &mut distances {
-        let distance = shared.membership.borrow().peers[id].link.distance();
+        let distance = shared.membership.borrow().peers[id].link.lasting_distance();
         *round_trip = distance.unwrap_or(*round_trip);
     }
     // A node that has just started has no groups yet. It must not seem nearer than any quorum can be.

@@ -24,6 +24,8 @@ use shardforge_kv::recovery::delay::DelayEstimate;
 
 /// The distance of a peer is the shortest of so many round trips.
 const DISTANCE_SAMPLES: usize = 12;
+/// Leaders follow the shortest of so many round trips.
+const SAMPLES_MAX: usize = 32;
 
 /// How messages reach a peer.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -58,7 +60,16 @@ pub(super) struct PeerLink {
 impl PeerLink {
     /// Returns the round trip without losses and stalls, if the direct link is in use.
     pub(super) fn distance(&self) -> Option<Duration> {
-        self.samples.iter().min().copied().filter(|_| self.route == PeerRoute::Direct)
+        self.shortest_of(DISTANCE_SAMPLES)
+    }
+
+    /// As [`Self::distance`], over a longer time. Between machines that often stall, all of a few samples can be long by chance.
+    pub(super) fn lasting_distance(&self) -> Option<Duration> {
+        self.shortest_of(SAMPLES_MAX)
+    }
+
+    fn shortest_of(&self, count: usize) -> Option<Duration> {
+        self.samples.iter().take(count).min().copied().filter(|_| self.route == PeerRoute::Direct)
     }
 
     /// Returns the usual round trip, or the time without an answer if the link is cut.
@@ -101,7 +112,7 @@ pub(super) fn answered(shared: &Shared, from: NodeId, incarnation: Incarnation, 
         link.answered = Some(sent);
         link.silent_beats = 0;
         link.round_trip.record(now.since(sent));
-        link.samples.truncate(DISTANCE_SAMPLES - 1);
+        link.samples.truncate(SAMPLES_MAX - 1);
         link.samples.push_front(now.since(sent));
     }
 }

@@ -62,8 +62,9 @@ fn the_last_node_reports_the_loss_of_the_majority_and_its_return() {
 
     one.start().wait_ready();
     retry(three, "CREATE TABLE t (id int)");
-    assert!(get(&three.http, "/readyz").starts_with("HTTP/1.1 200"));
-    three.operate("status").exits(0);
+    // Readiness and alarms follow with the next heartbeat.
+    until(|| get(&three.http, "/readyz").starts_with("HTTP/1.1 200"));
+    until(|| three.operate("status").code == Some(0));
 }
 
 /// A bit in one node's log has changed. The node recovers the lost entries, and then its vote is needed for a

@@ -64,8 +64,10 @@ impl PeerLink {
     }
 
     /// As [`Self::distance`], over a longer time. Between machines that often stall, all of a few samples can be long by chance.
+    /// A rise that such stalls cannot explain counts at once.
     pub(super) fn lasting_distance(&self) -> Option<Duration> {
-        self.shortest_of(SAMPLES_MAX)
+        let beyond_stalls = self.distance()?.saturating_sub(knob::link_jitter_max());
+        Some(self.shortest_of(SAMPLES_MAX)?.max(beyond_stalls))
     }
 
     fn shortest_of(&self, count: usize) -> Option<Duration> {

@@ -30,6 +30,7 @@ use crate::subquery::ApplyOp;
 use crate::system_view::{KeyPassing, view_scan};
 use crate::window::WindowOp;
 use shardforge_base::error::SqlError;
+use shardforge_kv::txn::types::RowLockMode;
 use shardforge_planner::plan::TableScan;
 use shardforge_planner::plan::{JoinMethod, JoinType, PhysicalPlan, ScanMethod, SetCall, SortKey};
 use shardforge_value::datum::Row;
@@ -41,7 +42,9 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
         PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => blocks(scan),
         PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
-        PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
+        PhysicalPlan::Scan(scan) => {
+            Box::new(ScanOp { scan: Rc::clone(scan), scanner: None, lock: RowLockMode::NONE })
+        }
         PhysicalPlan::ViewScan { .. } => view_scan(plan.clone()),
         PhysicalPlan::Expand { input, calls, ordinality } => {
             Box::new(ExpandOp::new(build(input), calls.clone(), *ordinality))
@@ -86,9 +89,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             let input = if limit.is_some() { build_lazy(input) } else { build(input) };
             Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
         }
-        PhysicalPlan::Lock { input, tables, limit, offset } => {
-            Box::new(LockOp::new(input, tables, limit.clone(), offset.clone()))
-        }
+        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, false)),
         PhysicalPlan::Distinct { input, on } => {
             Box::new(distinct_rows(build(input), input.width(), on.clone()))
         }
@@ -316,11 +317,12 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Counted { input, actual } => counted(build_lazy(input), actual.clone()),
         PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build_lazy)),
+        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, true)),
         _ => build(plan), // has no effects
     }
 }
 
-/// Whether one of the operators at the top of a plan that work row by row is volatile or runs a subquery for each row.
+/// Whether one of the operators at the top of a plan that work row by row is volatile, locks rows, or runs a subquery for each row.
 fn has_effects(mut plan: &PhysicalPlan) -> bool {
     loop {
         let (input, found) = match plan {
@@ -334,6 +336,7 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
             }
             PhysicalPlan::Counted { input, .. } => (input, false),
             PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),
+            PhysicalPlan::Lock { .. } => return true,
             _ => return false, // reads its input ahead in any case, or has none
         };
         if found {

@@ -105,17 +105,14 @@ impl Coverage<'_> {
         Ok(())
     }
 
-    /// Fails unless a scan and its lock have requirements. Adds the missing ones of its columns, for each role that reads the table.
+    /// Fails unless a scan has requirements. Adds the missing ones of its columns, for each role that reads the table.
     /// `is_carried` is set in the join of a change. That reads unused columns, too, so none is added.
     fn scan(&mut self, scan: &TableScan, is_carried: bool) -> Result<(), SqlError> {
         let table = &*scan.table;
         let reads = Operation::AnyColumn(privilege::SELECT);
         self.expect(table, reads, privilege::SELECT)?;
-        if scan.lock.is_some() {
-            self.lock(table)?;
-        }
         // Policies and locks read columns that the statement does not receive.
-        if is_carried || self.needs.has_policies || scan.row_ids || scan.lock.is_some() {
+        if is_carried || self.needs.has_policies || scan.row_ids {
             return Ok(());
         }
         let object = table.oid;

@@ -11,15 +11,13 @@ use crate::constraints::{assigned_columns, restrict_for_triggers};
 use crate::counted::{RunMeter, Stopwatch};
 use crate::find::{RowFinder, WideRow};
 use crate::operator::collect;
+use crate::row_locks::{ChangeMode, make_exclusive};
 use crate::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
-use crate::stored_row::lock_rows;
 use crate::write::TableWriter;
 use crate::{capture, conflict, trigger};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
-use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::types::Locking;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{
@@ -152,26 +150,29 @@ pub(crate) async fn update(
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable_in(&plan.source.table().schema, "UPDATE")?;
     let access = access_of(known, plan.source.table());
-    let mut finder = RowFinder::new(&plan.source, &access, LockMode::NoKeyExclusive);
+    let keys = key_columns(&access, &plan.assignments, &run.context);
+    let mode = ChangeMode::of_update(&access.descriptor, &plan.assignments, &keys);
+    let mut finder = RowFinder::new(&plan.source, &access, &mode);
     let mut changed = Changed::default();
     while let Some(rows) = finder.next(run).await? {
         if !rows.is_empty() {
-            update_rows(plan, &access, rows, &mut changed, run).await?;
+            update_rows(plan, &access, &keys, rows, &mut changed, run).await?;
         }
     }
     Ok(changed)
 }
 
 /// Updates locked rows and adds them to `changed`. Each comes with the wider row that the assignments read.
+/// `keys` is the result of [`key_columns`].
 async fn update_rows(
     plan: &UpdatePlan,
     access: &Rc<TableAccess>,
+    keys: &[usize],
     rows: Vec<WideRow>,
     changed: &mut Changed,
     run: &PlanState,
 ) -> Result<(), SqlError> {
     let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
-    let keys: Vec<usize> = key_columns(access, &plan.assignments, &run.context);
     let first = if let ChangeSource::Join(source) = &plan.source { source.first } else { 0 };
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
@@ -202,8 +203,7 @@ async fn update_rows(
         }
         // A row whose key changes needs an exclusive lock.
         if !with_new_keys.is_empty() {
-            let locking = Locking { mode: LockMode::Exclusive, wait: run.context.facts.wait };
-            lock_rows(access, with_new_keys, locking, run.command, &run.context).await?;
+            Box::pin(make_exclusive(access, with_new_keys, run)).await?;
         }
         // Write the rows. In a join, RETURNING reads the joined row with the new values.
         for (old, new, mut wide) in batch {
@@ -266,7 +266,8 @@ pub(crate) async fn delete(
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable_in(&plan.source.table().schema, "DELETE")?;
     let access = access_of(known, plan.source.table());
-    let mut finder = RowFinder::new(&plan.source, &access, LockMode::Exclusive);
+    let mode = ChangeMode::DELETE;
+    let mut finder = RowFinder::new(&plan.source, &access, &mode);
     let mut changed = Changed::default();
     while let Some(rows) = finder.next(run).await? {
         if rows.is_empty() {

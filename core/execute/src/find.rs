@@ -1,378 +1,473 @@
 //! Finds and locks the rows that UPDATE and DELETE change.
 //!
-//! Only rows that satisfy all conditions are locked, so a statement does not wait for rows that it does not change.
-//! If a row has changed before it was locked, it is evaluated again. At READ COMMITTED this uses the newest version,
-//! as in PostgreSQL. At SERIALIZABLE, and if the rows are found with a join, all rows are read again at a later
-//! timestamp. If a row has got another primary key, all rows are read again at READ COMMITTED, too. A statement that has
-//! written already cannot do so. It fails, and the session repeats it if it can.
+//! The statement reads its candidates from its snapshot, and locks them in their order. So it waits only for rows that
+//! satisfy all conditions. At READ COMMITTED a row that has changed is evaluated again by itself, with its newest version.
+//! SERIALIZABLE needs one snapshot, so it reads a portion of rows again at a later timestamp, before it writes one of them.
 //!
-//! A statement without joins and subqueries gets its rows in portions, so its memory does not depend on their number. If its
-//! conditions or subqueries may call VOLATILE routines, it gets them one by one.
+//! See `docs/decisions/1301-one-rule-for-locks.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use crate::build::build;
-use crate::operator::collect;
+use crate::operator::BoxOperator;
 use crate::point;
+use crate::recheck::Rechecker;
 use crate::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
-use crate::run::{PlanState, ReadCheckpoint, row_bytes};
+use crate::row_locks::{ChangeMode, RowLocker, RowState, WantedRow, followed};
+use crate::run::{BATCH_BYTES_MAX, BATCH_ROWS, PlanState, row_bytes};
 use crate::scan::Scanner;
-use crate::stored_row::decoded;
-use crate::stored_row::lock_rows;
 use crate::subquery::Subqueries;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::limit;
+use shardforge_base::key::Key;
+use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{Isolation, Locking};
-use shardforge_planner::plan::{Access, ChangeSource, JoinSource, ModifySource};
+use shardforge_kv::txn::ordered_locks::{LockOutcome, LockScope};
+use shardforge_kv::txn::types::{Isolation, LockWait, RowLockMode};
+use shardforge_planner::plan::{ChangeSource, JoinSource, ModifySource};
 use shardforge_sql::store::table_access::TableAccess;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 /// A row, and the same row extended by the values of the statement's subqueries. If it was found with a join, this is
 /// the row of the join.
 pub(crate) type WideRow = (OldRow, Row);
 
-/// Batches of a scan that locks rows whether or not they satisfy its conditions.
-const LOCKING_BATCHES_MAX: usize = 64;
+/// Estimated memory of a key in a set, beyond its content, in bytes.
+pub(crate) const SET_ENTRY_BYTES: usize = 48;
 
 /// Finds and locks the rows to change, in one portion or in several.
 pub(crate) struct RowFinder<'a> {
     source: &'a ChangeSource,
     access: &'a Rc<TableAccess>,
-    lock: LockMode,
-    progress: Progress,
-}
-
-enum Progress {
-    Start,
-    /// The scan behind the rows that were returned.
-    Within(Box<Scanner>),
-    Single(Box<Candidates>),
-    End,
-}
-
-/// A scan whose rows are evaluated one by one.
-struct Candidates {
-    scanner: Scanner,
-    rows: std::vec::IntoIter<OldRow>,
-    subqueries: Subqueries,
+    mode: &'a ChangeMode<'a>,
+    /// `None` before the first call, and for a statement that locks one key at once.
+    search: Option<Box<Search<'a>>>,
+    has_begun: bool,
 }
 
 impl<'a> RowFinder<'a> {
     pub(crate) fn new(
         source: &'a ChangeSource,
         access: &'a Rc<TableAccess>,
-        lock: LockMode,
+        mode: &'a ChangeMode<'a>,
     ) -> Self {
-        Self { source, access, lock, progress: Progress::Start }
+        Self { source, access, mode, search: None, has_begun: false }
     }
 
-    /// Returns the next rows, or `None` at the end.
+    /// Returns the next locked rows, or `None` at the end. It waits for a lock only before the first of them.
     pub(crate) async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<WideRow>>, SqlError> {
-        let rows = match (std::mem::replace(&mut self.progress, Progress::End), self.source) {
-            (Progress::End, _) => return Ok(None),
-            (Progress::Within(scanner), ChangeSource::Scan(source)) => {
-                Box::pin(self.portion(source, Some(*scanner), run)).await
-            }
-            (Progress::Single(rest), ChangeSource::Scan(source)) => {
-                Box::pin(self.single(source, Some(rest), run)).await
-            }
-            (_, ChangeSource::Scan(source)) if is_volatile(source, run) => {
-                Box::pin(self.single(source, None, run)).await
-            }
-            (_, ChangeSource::Scan(source))
-                if source.subqueries.is_empty()
-                    && !matches!(source.scan.access, Access::Points { .. }) =>
+        if !std::mem::replace(&mut self.has_begun, true) {
+            if let ChangeSource::Scan(source) = self.source
+                && let Some(key) = point::key_of(&source.scan)
+                && locks_while_reading(source, run)
+                && (self.mode.is_constant()
+                    || run.context.open.isolation == Isolation::Serializable)
             {
-                Box::pin(self.portion(source, None, run)).await
+                return self.lock_one(source, key, run).await.map(Some);
             }
-            _ => rows_to_change(self.source, self.access, self.lock, run).await,
-        };
-        rows.map(Some)
-    }
-
-    /// Finds and locks the next row. The routines have run for it, so it cannot be read again if it has changed.
-    async fn single(
-        &mut self,
-        source: &ModifySource,
-        rest: Option<Box<Candidates>>,
-        run: &PlanState,
-    ) -> Result<Vec<WideRow>, SqlError> {
-        let mut rest = match rest {
-            Some(rest) => rest,
-            None => {
-                let mut subqueries = Subqueries::new(&source.subqueries);
-                subqueries.begin(run).await?;
-                let scanner = Scanner::new(&source.scan, self.access, run).await?.whole_rows();
-                Box::new(Candidates { scanner, rows: Default::default(), subqueries })
-            }
-        };
-        if rest.rows.len() == 0 {
-            let Some(rows) = rest.scanner.next(run).await? else { return Ok(Vec::new()) };
-            rest.rows = rows.into_iter();
+            self.search = Some(Box::new(Search::new(self.source, self.access, self.mode)));
         }
-        let rows =
-            matching(source, &mut rest.subqueries, rest.rows.next().into_iter().collect(), run)
-                .await?;
-        let rows = locked(source, &mut rest.subqueries, rows, self.access, self.lock, run).await?;
-        self.progress = Progress::Single(rest);
-        rows.ok_or_else(|| TxnError::Serialization("a row changed before it was locked").into())
+        match &mut self.search {
+            Some(search) => Box::pin(search.next(run)).await,
+            None => Ok(None),
+        }
     }
 
-    /// Reads and locks the rows behind `start`, or the first ones.
-    async fn portion(
-        &mut self,
+    /// Reads and locks the row with a primary key in one request.
+    async fn lock_one(
+        &self,
         source: &ModifySource,
-        start: Option<Scanner>,
+        key: &[Expr],
         run: &PlanState,
     ) -> Result<Vec<WideRow>, SqlError> {
+        let values = run.values(key, &[]).await?;
+        if values.iter().any(Datum::is_null) {
+            return Ok(Vec::new());
+        }
+        let (key, Route::Hash(hash)) = self.access.point(&values) else {
+            return Err(SqlError::new(
+                sqlstate::INTERNAL_ERROR,
+                "a key without its sharding columns",
+            ));
+        };
+        let lock = RowLockMode::to_write(self.mode.weakest);
+        let wait = run.context.facts.wait;
+        let scope = LockScope { command: run.command, since: None, wait };
+        let subqueries = &mut Subqueries::new(&source.subqueries);
+        let rows = match run
+            .context
+            .open
+            .txn
+            .lock_one(self.access.rows(), (key, hash), lock, scope)
+            .await?
+        {
+            LockOutcome::Locked(found) | LockOutcome::Unlocked(found) => {
+                point::matching_row(&source.scan, self.access, run, found, true).await?
+            }
+            outcome => {
+                let key = self.access.point(&values).0;
+                let row = WantedRow { access: self.access, key, version: None, lock };
+                let state = Box::pin(followed(&row, outcome, wait, run)).await?;
+                return Ok(Vec::from_iter(
+                    Box::pin(rescanned(source, subqueries, state, run)).await?,
+                ));
+            }
+        };
+        let mut out = Vec::with_capacity(1);
+        for row in rows {
+            out.extend(widened(source, subqueries, row, run).await?);
+        }
+        Ok(out)
+    }
+}
+
+/// Whether the scan locks the rows that it reads. For a repeated SERIALIZABLE statement this prevents further conflicts.
+fn locks_while_reading(source: &ModifySource, run: &PlanState) -> bool {
+    let open = &run.context.open;
+    let is_repeated =
+        0 < open.replays && open.is_autocommit() && open.isolation == Isolation::Serializable;
+    source.subqueries.iter().all(|subquery| subquery.slot.is_none())
+        && (source.scan.filter.is_none() && source.filter.is_none() || is_repeated)
+}
+
+/// Appends the values of the subqueries to a row. Returns `None` if it fails the condition that reads them.
+async fn widened(
+    source: &ModifySource,
+    subqueries: &mut Subqueries,
+    row: OldRow,
+    run: &PlanState,
+) -> Result<Option<WideRow>, SqlError> {
+    let mut wide = row.values.clone();
+    subqueries.append(&mut wide, run).await?;
+    Ok(run.passes(source.filter.as_ref(), &wide).await?.then_some((row, wide)))
+}
+
+/// Evaluates all conditions for the newest version of a row.
+async fn rescanned(
+    source: &ModifySource,
+    subqueries: &mut Subqueries,
+    state: RowState,
+    run: &PlanState,
+) -> Result<Option<WideRow>, SqlError> {
+    match state {
+        RowState::Changed(row) if run.passes(source.condition.as_ref(), &row.values).await? => {
+            widened(source, subqueries, row, run).await
+        }
+        _ => Ok(None), // deleted, or it fails the condition
+    }
+}
+
+/// Returns the row of the table in a row of its join, or `None` if an outer join has left it out.
+pub(crate) fn target_of(source: &JoinSource, wide: &[Datum]) -> Option<OldRow> {
+    let end = source.first + source.table.columns.len();
+    Some(OldRow { values: wide[source.first..end].to_vec(), ..named_row(wide.get(end)?)? })
+}
+
+fn wanted_rows<'a>(
+    access: &'a Rc<TableAccess>,
+    rows: &'a VecDeque<WideRow>,
+    locks: &'a VecDeque<RowLockMode>,
+) -> impl Iterator<Item = WantedRow<'a>> {
+    rows.iter().zip(locks).map(|((row, _), lock)| WantedRow::new(access, row, *lock))
+}
+
+/// The source of the candidates.
+enum Input {
+    Start,
+    /// A scan, and the rows that it has returned and that are not evaluated yet.
+    Scan(Box<Scanner>, std::vec::IntoIter<OldRow>),
+    Join(BoxOperator),
+    End,
+}
+
+/// The state of a statement that reads its candidates before it locks them.
+struct Search<'a> {
+    source: &'a ChangeSource,
+    access: &'a Rc<TableAccess>,
+    mode: &'a ChangeMode<'a>,
+    input: Input,
+    subqueries: Subqueries,
+    /// Rows that satisfy the conditions in the snapshot.
+    candidates: VecDeque<WideRow>,
+    /// The lock of each of them.
+    locks: VecDeque<RowLockMode>,
+    locker: RowLocker,
+    rechecker: Rechecker,
+    /// The rows of the table that a join has returned for a change.
+    used: BTreeSet<Key>,
+}
+
+impl<'a> Search<'a> {
+    fn new(
+        source: &'a ChangeSource,
+        access: &'a Rc<TableAccess>,
+        mode: &'a ChangeMode<'a>,
+    ) -> Self {
+        let (subqueries, candidates, locks, locker, rechecker, used) = Default::default();
+        Self {
+            source,
+            access,
+            mode,
+            input: Input::Start,
+            subqueries,
+            candidates,
+            locks,
+            locker,
+            rechecker,
+            used,
+        }
+    }
+
+    /// As [`RowFinder::next`].
+    async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<WideRow>>, SqlError> {
+        let is_serializable = run.context.open.isolation == Isolation::Serializable;
+        let is_single = self.goes_row_by_row(run);
+        if self.candidates.is_empty() {
+            if matches!(self.input, Input::End) {
+                return Ok(None);
+            }
+            if is_serializable && !is_single {
+                return Box::pin(self.next_portion(run)).await.map(Some);
+            }
+            // A scan that locks must not read beyond a row that it could not lock.
+            let count =
+                if is_single || self.scan_lock(run) != RowLockMode::NONE { 1 } else { BATCH_ROWS };
+            self.read(count, BATCH_BYTES_MAX, run).await?;
+        }
+
+        let mut out = Vec::with_capacity(self.candidates.len());
+        while !self.candidates.is_empty() && (out.is_empty() || self.locker.is_ready()) {
+            let wanted = wanted_rows(self.access, &self.candidates, &self.locks);
+            let state = self.locker.next(wanted, (run.context.facts.wait, false), run).await?;
+            let Some((candidate, _)) = self.candidates.pop_front().zip(self.locks.pop_front())
+            else {
+                break;
+            };
+            if self.used.contains(&candidate.0.key) {
+                continue;
+            }
+            let key = candidate.0.key.clone();
+            let row = match state {
+                RowState::Same => Some(candidate),
+                // The routines have run for this row, so it cannot be read again.
+                _ if is_serializable => {
+                    return Err(
+                        TxnError::Serialization("a row changed before it was locked").into()
+                    );
+                }
+                state => Box::pin(self.rechecked(&candidate.1, state, run)).await?,
+            };
+            if row.is_some() {
+                self.note_used(key, run)?;
+            }
+            out.extend(row);
+        }
+        Ok(Some(out))
+    }
+
+    /// Records that a row is changed. Only a join can return it again.
+    fn note_used(&mut self, key: Key, run: &PlanState) -> Result<bool, SqlError> {
+        if matches!(self.source, ChangeSource::Scan(_)) {
+            return Ok(true);
+        }
+        run.context.charge(key.0.len() + SET_ENTRY_BYTES)?;
+        Ok(self.used.insert(key))
+    }
+
+    /// Evaluates a candidate again whose row has changed or is gone.
+    async fn rechecked(
+        &mut self,
+        wide: &[Datum],
+        state: RowState,
+        run: &PlanState,
+    ) -> Result<Option<WideRow>, SqlError> {
+        match self.source {
+            ChangeSource::Scan(source) => rescanned(source, &mut self.subqueries, state, run).await,
+            ChangeSource::Join(source) => {
+                let wide = self
+                    .rechecker
+                    .rows(source.recheck.as_deref(), wide, &[state], run)
+                    .await?
+                    .pop();
+                Ok(wide.and_then(|wide| Some((target_of(source, &wide)?, wide))))
+            }
+        }
+    }
+
+    /// Whether the conditions or subqueries may call VOLATILE routines, which see the changes of the earlier rows.
+    fn goes_row_by_row(&self, run: &PlanState) -> bool {
+        let ChangeSource::Scan(source) = self.source else { return false };
+        let mut conditions = source.scan.filter.iter().chain(&source.filter);
+        run.context.nesting.goes_row_by_row.get()
+            && (!source.subqueries.is_empty() || conditions.any(Expr::is_volatile))
+    }
+
+    /// Returns the lock that the scan tries while it reads.
+    fn scan_lock(&self, run: &PlanState) -> RowLockMode {
+        match self.source {
+            ChangeSource::Scan(source)
+                if locks_while_reading(source, run)
+                    && self.mode.is_constant()
+                    && !self.goes_row_by_row(run) =>
+            {
+                RowLockMode::to_write(self.mode.weakest)
+            }
+            ChangeSource::Scan(_) | ChangeSource::Join(_) => RowLockMode::NONE,
+        }
+    }
+
+    /// Reads until there are `count` candidates or they have `bytes_max`, or to the end.
+    async fn read(
+        &mut self,
+        count: usize,
+        bytes_max: usize,
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
+        let is_single = self.goes_row_by_row(run);
+        let mut bytes = 0;
+        while self.candidates.len() < count && bytes < bytes_max {
+            let known = self.candidates.len();
+            match (&mut self.input, self.source) {
+                (Input::Start, _) => self.input = self.begin(run).await?,
+                (Input::Scan(scanner, rows), _) if rows.len() == 0 => {
+                    match scanner.next(run).await? {
+                        Some(next) => *rows = next.into_iter(),
+                        None => self.input = Input::End,
+                    }
+                }
+                (Input::Scan(_, rows), ChangeSource::Scan(source)) => {
+                    for row in rows.take(if is_single { 1 } else { usize::MAX }) {
+                        self.candidates
+                            .extend(widened(source, &mut self.subqueries, row, run).await?);
+                    }
+                }
+                (Input::Join(join), ChangeSource::Join(source)) => match join.pull(run).await? {
+                    Some(rows) => {
+                        run.context.tick(rows.len()).await;
+                        self.candidates.extend(
+                            rows.into_iter()
+                                .filter_map(|wide| Some((target_of(source, &wide)?, wide))),
+                        );
+                    }
+                    None => self.input = Input::End,
+                },
+                _ => break,
+            }
+            for (row, wide) in self.candidates.range(known..) {
+                bytes += row_bytes(wide);
+                self.locks
+                    .push_back(RowLockMode::to_write(self.mode.of_row(row, wide, run).await?));
+            }
+            if bytes_max == usize::MAX {
+                shardforge_base::budget::check_memory(2 * bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the scan or the join. The row of a single key is read at once.
+    async fn begin(&mut self, run: &PlanState) -> Result<Input, SqlError> {
+        let source = match self.source {
+            ChangeSource::Scan(source) => source,
+            ChangeSource::Join(source) => return Ok(Input::Join(build(&source.plan))),
+        };
+        self.subqueries = Subqueries::new(&source.subqueries);
+        self.subqueries.begin(run).await?;
+        let Some(key) = point::key_of(&source.scan) else {
+            let scanner = Scanner::new(&source.scan, self.access, run).await?.whole_rows();
+            return Ok(Input::Scan(
+                Box::new(scanner.locking(self.scan_lock(run))),
+                Default::default(),
+            ));
+        };
+        let values = run.values(key, &[]).await?;
+        if locks_while_reading(source, run) && !values.iter().any(Datum::is_null) {
+            return self.try_key(source, &values, run).await.map(|()| Input::End);
+        }
+        for row in point::fetch(&source.scan, self.access, run, &values, true).await? {
+            self.candidates.extend(widened(source, &mut self.subqueries, row, run).await?);
+        }
+        Ok(Input::End)
+    }
+
+    /// Reads the row with a primary key, for an UPDATE that assigns a key. Most leave its value as it is, so the read tries
+    /// the weaker lock. That lock is given back if the statement has to wait for the stronger one.
+    async fn try_key(
+        &mut self,
+        source: &ModifySource,
+        values: &[Datum],
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
         let txn = &run.context.open.txn;
-        let is_first = start.is_none();
-        // A locking scan may fail in a way that repeats the statement. That is only possible before the first write.
-        let locks_all = is_first && locks_while_reading(source, run);
-        let start = match start {
-            Some(scanner) => scanner,
-            None => Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
+        let keys = self.access.routed(vec![self.access.point(values).0])?;
+        let held = txn.held_mode(&keys[0].0);
+        let lock = RowLockMode::to_write(self.mode.weakest);
+        let found =
+            txn.read_and_lock(self.access.rows(), &keys, lock, run.command).await?.pop().flatten();
+        for row in point::matching_row(&source.scan, self.access, run, found, true).await? {
+            let Some((row, wide)) = widened(source, &mut self.subqueries, row, run).await? else {
+                continue;
+            };
+            let lock = RowLockMode::to_write(self.mode.of_row(&row, &wide, run).await?);
+            let wanted = std::iter::once(WantedRow::new(self.access, &row, lock));
+            if lock.mode == LockMode::Exclusive
+                && matches!(
+                    RowLocker::default().next(wanted, (LockWait::No, true), run).await?,
+                    RowState::Busy
+                )
+            {
+                txn.unlock(vec![(row.key.clone(), held)]).await;
+            }
+            self.candidates.push_back((row, wide));
+        }
+        Ok(())
+    }
+
+    /// Reads and locks a portion of rows at SERIALIZABLE. If one has changed, reads it again at a later timestamp.
+    /// A portion has about as many rows as fit into a write buffer. With a join or a subquery it has all rows.
+    async fn next_portion(&mut self, run: &PlanState) -> Result<Vec<WideRow>, SqlError> {
+        let txn = &run.context.open.txn;
+        let is_plain =
+            matches!(self.source, ChangeSource::Scan(source) if source.subqueries.is_empty());
+        let bytes_max =
+            if is_plain { run.context.services.source.spill_bytes() / 4 } else { usize::MAX };
+        let start = match &self.input {
+            Input::Scan(scanner, _) => Some(scanner.clone()),
+            _ => None, // the first portion
         };
         for _ in 0..LOOKS_MAX {
-            let mark = txn.mark_reads();
             let look = run.begin_look();
-            let mut scanner =
-                start.clone().locking(if locks_all { self.lock } else { LockMode::None });
-            let (rows, has_more) = read_portion(&mut scanner, locks_all, run).await?;
-            let subqueries = &mut Subqueries::default();
-            let rows = matching(source, subqueries, rows, run).await?;
-            let rows = if locks_all {
-                Some(rows)
-            } else {
-                locked(source, subqueries, rows, self.access, self.lock, run).await?
-            };
-            // `None` means that a row has changed before it was locked. The portion is then read again at a later timestamp, if possible.
-            match rows {
-                None if !is_first && is_read_committed(run) => return Err(TxnError::Changed.into()),
-                None if is_first => {
-                    check_repeatable(look, run)?;
-                    txn.look_again(mark).await?;
-                    txn.move_command(run.command);
+            self.read(usize::MAX, bytes_max, run).await?;
+            let wanted = wanted_rows(self.access, &self.candidates, &self.locks);
+            if RowLocker::lock_all(wanted, run).await? {
+                if start.is_some() && matches!(self.input, Input::End) {
+                    txn.check_reads().await?;
                 }
-                // A check of all earlier portions for each changed one would take quadratic time.
-                None => txn.look_again_unchecked(mark).await?,
-                Some(rows) => {
-                    if has_more {
-                        self.progress = Progress::Within(Box::new(scanner));
-                    } else if !is_first {
-                        txn.check_reads().await?;
+                self.locks.clear();
+                let mut out = Vec::with_capacity(self.candidates.len());
+                for row in std::mem::take(&mut self.candidates) {
+                    if self.note_used(row.0.key.clone(), run)? {
+                        out.push(row);
                     }
-                    return Ok(rows);
                 }
+                return Ok(out);
+            }
+            self.candidates.clear();
+            self.locks.clear();
+            self.input = start
+                .clone()
+                .map_or(Input::Start, |scanner| Input::Scan(scanner, Default::default()));
+            match start {
+                // A check of all earlier portions for each changed one would take quadratic time.
+                Some(_) => txn.look_again_unchecked(look.reads).await?,
+                None if is_plain => {
+                    txn.look_again(look.reads).await.map(|()| txn.move_command(run.command))?
+                }
+                None => run.look_again(look).await?,
             }
         }
         Err(changed_too_often())
     }
-}
-
-/// Whether the conditions or subqueries may call VOLATILE routines.
-fn is_volatile(source: &ModifySource, run: &PlanState) -> bool {
-    let mut conditions = source.scan.filter.iter().chain(&source.filter);
-    run.context.nesting.goes_row_by_row.get()
-        && (!source.subqueries.is_empty() || conditions.any(Expr::is_volatile))
-}
-
-/// Reads about as many rows as fit into a write buffer. Also returns whether the scan may have more.
-async fn read_portion(
-    scanner: &mut Scanner,
-    is_locking: bool,
-    run: &PlanState,
-) -> Result<(Vec<OldRow>, bool), SqlError> {
-    let mut all = Vec::new();
-    let mut bytes = 0;
-    let mut batches = 0;
-    while let Some(rows) = scanner.next(run).await? {
-        bytes += rows.iter().map(|row| row_bytes(&row.values)).sum::<usize>();
-        batches += usize::from(is_locking);
-        all.extend(rows);
-        if run.context.services.source.spill_bytes() / 4 <= bytes || LOCKING_BATCHES_MAX <= batches
-        {
-            return Ok((all, true));
-        }
-    }
-    Ok((all, false))
-}
-
-/// Whether the scan locks all rows that it reads. For a repeated single statement this prevents further conflicts.
-fn locks_while_reading(source: &ModifySource, run: &PlanState) -> bool {
-    // A locking scan repeats the statement if a row has changed. A subquery could then choose other rows.
-    (source.scan.filter.is_none()
-        && source.filter.is_none()
-        && source.subqueries.iter().all(|subquery| subquery.slot.is_none()))
-        || (run.context.open.is_autocommit() && 0 < run.context.open.replays)
-}
-
-/// Finds and locks all rows to change.
-async fn rows_to_change(
-    source: &ChangeSource,
-    access: &Rc<TableAccess>,
-    lock: LockMode,
-    run: &PlanState,
-) -> Result<Vec<WideRow>, SqlError> {
-    match source {
-        ChangeSource::Scan(source) => scanned(source, access, lock, run).await,
-        ChangeSource::Join(source) => Box::pin(joined(source, access, lock, run)).await,
-    }
-}
-
-/// Finds and locks all rows of a scan that satisfy the conditions. Repeats the scan if a changed row cannot be evaluated again by itself.
-async fn scanned(
-    source: &ModifySource,
-    access: &Rc<TableAccess>,
-    lock: LockMode,
-    run: &PlanState,
-) -> Result<Vec<WideRow>, SqlError> {
-    if locks_while_reading(source, run) {
-        let subqueries = &mut Subqueries::new(&source.subqueries);
-        subqueries.begin(run).await?;
-        let rows = point::rows_of(&source.scan, access, run, lock).await?;
-        return matching(source, subqueries, rows, run).await;
-    }
-    for _ in 0..LOOKS_MAX {
-        let look = run.begin_look();
-        let subqueries = &mut Subqueries::new(&source.subqueries);
-        subqueries.begin(run).await?;
-        let rows = point::rows_of(&source.scan, access, run, LockMode::None).await?;
-        let rows = matching(source, subqueries, rows, run).await?;
-        if let Some(rows) = locked(source, subqueries, rows, access, lock, run).await? {
-            return Ok(rows);
-        }
-        check_repeatable(look, run)?;
-        run.look_again(look).await?;
-    }
-    Err(changed_too_often())
-}
-
-/// Returns the rows that satisfy all conditions.
-async fn matching(
-    source: &ModifySource,
-    subqueries: &mut Subqueries,
-    rows: Vec<OldRow>,
-    run: &PlanState,
-) -> Result<Vec<WideRow>, SqlError> {
-    let mut out = Vec::with_capacity(rows.len());
-    for row in rows {
-        let mut wide = row.values.clone();
-        subqueries.append(&mut wide, run).await?;
-        if run.passes(source.filter.as_ref(), &wide).await? {
-            out.push((row, wide));
-        }
-    }
-    Ok(out)
-}
-
-fn is_read_committed(run: &PlanState) -> bool {
-    run.context.open.isolation == Isolation::ReadCommitted
-}
-
-/// Fails if a statement at READ COMMITTED has met a row with a new key, and cannot read its rows again.
-fn check_repeatable(look: ReadCheckpoint, run: &PlanState) -> Result<(), TxnError> {
-    if is_read_committed(run) && !run.can_look_again(look) {
-        Err(TxnError::Changed)
-    } else {
-        Ok(())
-    }
-}
-
-/// Locks rows. Returns `None` if one has changed and all rows must be read again.
-async fn locked(
-    source: &ModifySource,
-    subqueries: &mut Subqueries,
-    rows: Vec<WideRow>,
-    access: &Rc<TableAccess>,
-    lock: LockMode,
-    run: &PlanState,
-) -> Result<Option<Vec<WideRow>>, SqlError> {
-    let open = &run.context.open;
-    let mut out = Vec::with_capacity(rows.len());
-    let mut changed = Vec::new();
-    let mut rows = rows.into_iter().peekable();
-    while rows.peek().is_some() {
-        let batch: Vec<WideRow> = rows.by_ref().take(limit::SCAN_ROWS_MAX).collect();
-        let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
-        let locking = Locking { mode: lock, wait: run.context.facts.wait };
-        let newest = lock_rows(access, keys, locking, run.command, &run.context).await?;
-        for ((old, wide), found) in batch.into_iter().zip(newest) {
-            match found {
-                Some(found) if found.has_version(old.version) => out.push((old, wide)),
-                _ if !is_read_committed(run) || open.txn.has_moved(&old.key) => return Ok(None),
-                // At READ COMMITTED the newest version of a changed row is tested again, and a deleted row is skipped.
-                Some(found) => {
-                    let row = Box::pin(decoded(access, found, run.command, &run.context)).await?;
-                    if run.passes(source.condition.as_ref(), &row.values).await? {
-                        changed.push(row);
-                    }
-                }
-                None => {}
-            }
-        }
-    }
-    out.extend(matching(source, subqueries, changed, run).await?);
-    Ok(Some(out))
-}
-
-/// Finds rows with a join and locks them. If one of them has changed, the join runs again.
-async fn joined(
-    source: &JoinSource,
-    access: &Rc<TableAccess>,
-    lock: LockMode,
-    run: &PlanState,
-) -> Result<Vec<WideRow>, SqlError> {
-    for _ in 0..LOOKS_MAX {
-        let look = run.begin_look();
-        let rows = collect(&mut build(&source.plan), run).await?;
-        let rows = distinct(source, rows)?;
-        if are_locked(&rows, access, lock, run).await? {
-            return Ok(rows);
-        }
-        run.look_again(look).await?;
-    }
-    Err(changed_too_often())
-}
-
-/// Returns each row of the table once, with the first row of the join in which it occurs.
-fn distinct(source: &JoinSource, rows: Vec<Row>) -> Result<Vec<WideRow>, SqlError> {
-    let end = source.first + source.table.columns.len();
-    let mut seen = BTreeSet::new();
-    let mut out = Vec::new();
-    for wide in rows {
-        let Some(row) = wide.get(end).and_then(named_row) else {
-            let message = "a row to change without its key";
-            return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
-        };
-        if seen.insert(row.key.clone()) {
-            let values = wide[source.first..end].to_vec();
-            out.push((OldRow { values, ..row }, wide));
-        }
-    }
-    Ok(out)
-}
-
-/// Locks rows. Returns `false` if one of them has changed since it was read.
-pub(crate) async fn are_locked(
-    rows: &[WideRow],
-    access: &Rc<TableAccess>,
-    lock: LockMode,
-    run: &PlanState,
-) -> Result<bool, SqlError> {
-    for batch in rows.chunks(limit::SCAN_ROWS_MAX) {
-        let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
-        let locking = Locking { mode: lock, wait: run.context.facts.wait };
-        let newest = lock_rows(access, keys, locking, run.command, &run.context).await?;
-        let mut pairs = batch.iter().zip(newest);
-        if !pairs.all(|((old, _), found)| found.is_some_and(|found| found.has_version(old.version)))
-        {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }

@@ -1,15 +1,22 @@
-//! MERGE: joins the source with the target, locks the target rows that change, and performs the actions.
+//! MERGE: joins the source with the target, and performs an action for each row of the join, in their order.
+//!
+//! # Source
+//!
+//! PostgreSQL 18: `ExecMergeMatched`. A target row that has changed gets its action anew, and one that no longer matches
+//! leaves its source row unmatched.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use crate::build::build;
-use crate::constraints::assigned_columns;
-use crate::dml::{Changed, access_of};
-use crate::find::{WideRow, are_locked};
+use crate::constraints::{assigned_columns, check_policies};
+use crate::dml::{Changed, access_of, key_columns};
+use crate::find::{SET_ENTRY_BYTES, target_of};
 use crate::operator::collect;
 use crate::paced::one_by_one;
-use crate::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
+use crate::recheck::Rechecker;
+use crate::row_id::{LOOKS_MAX, OldRow, changed_too_often};
+use crate::row_locks::{ChangeMode, RowLocker, RowState, WantedRow, make_exclusive};
 use crate::run::PlanState;
 use crate::write::TableWriter;
 use shardforge_base::auth::privilege;
@@ -17,173 +24,238 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::{Isolation, RowLockMode};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::plan::{MergeAction, MergePlan};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 
-/// The rows of the join that have an action: those with a target row, and those without one.
-#[derive(Default)]
+/// A row of the join that has an action.
 struct Chosen<'a> {
-    matched: Vec<WideRow>,
-    actions: Vec<&'a MergeAction>,
-    new: Vec<(&'a MergeAction, Row)>,
+    action: &'a MergeAction,
+    target: Option<OldRow>,
+    wide: Row,
+    /// The lock of the target row.
+    mode: LockMode,
 }
 
-/// Runs a MERGE. Repeats the join if a target row has changed before it was locked. `known` is the table access that the plan keeps.
+impl Chosen<'_> {
+    fn is_delete(&self) -> bool {
+        self.action.event == Some(TriggerKind::DELETE)
+    }
+
+    fn wanted<'t>(&self, access: &'t Rc<TableAccess>) -> Option<WantedRow<'t>> {
+        Some(WantedRow::new(access, self.target.as_ref()?, RowLockMode::to_write(self.mode)))
+    }
+}
+
+/// A running MERGE.
+struct Merge<'a> {
+    plan: &'a MergePlan,
+    access: Rc<TableAccess>,
+    run: &'a PlanState,
+    writer: TableWriter<'a>,
+    /// The columns that any action sets. A trigger with UPDATE OF fires for them.
+    assigned: BTreeSet<usize>,
+    /// Those whose change needs an exclusive lock.
+    keys: Vec<usize>,
+    locker: RowLocker,
+    rechecker: Rechecker,
+    /// The target rows that an action has changed.
+    used: BTreeSet<Key>,
+    changed: Changed,
+}
+
+/// Runs a MERGE. `known` is the table access that the plan keeps.
 pub(crate) async fn merge(
     plan: &MergePlan,
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable_in(&plan.source.table.schema, "MERGE")?;
-    let access = access_of(known, &plan.source.table);
+    let mut merge = Merge::new(plan, access_of(known, &plan.source.table), run);
+    // A VOLATILE routine in a condition sees the earlier actions.
     let mut conditions = plan.actions.iter().filter_map(|action| action.condition.as_ref());
-    if run.context.nesting.goes_row_by_row.get() && conditions.any(Expr::is_volatile) {
-        return Box::pin(row_by_row(plan, access, run)).await;
-    }
-    for _ in 0..LOOKS_MAX {
-        let look = run.begin_look();
-        let rows = collect(&mut build(&plan.source.plan), run).await?;
-        let chosen = choose(plan, rows, &mut BTreeSet::new(), run).await?;
-        if lock_targets(&chosen, &access, run).await? {
-            let mut writer = TableWriter::for_changes(&run.context, access);
-            let mut changed = Changed::default();
-            perform(plan, chosen, &mut writer, &mut changed, run).await?;
-            return writer.finish().await.map(|()| changed);
+    let is_single = run.context.nesting.goes_row_by_row.get() && conditions.any(Expr::is_volatile);
+    if run.context.open.isolation == Isolation::Serializable && !is_single {
+        let chosen = merge.lock_all().await?;
+        merge.perform_all(chosen).await?;
+    } else {
+        let join = build(&plan.source.plan);
+        let mut join = if is_single { one_by_one(join) } else { join };
+        while let Some(rows) = join.pull(run).await? {
+            let chosen = merge.choose(rows).await?;
+            merge.perform_all(chosen).await?;
         }
-        run.look_again(look).await?;
     }
-    Err(changed_too_often())
+    merge.writer.finish().await?;
+    Ok(merge.changed)
 }
 
-/// Performs the action of each row before it chooses that of the next one, because a VOLATILE routine in a condition
-/// sees the earlier actions. A row that has changed cannot be read again, so the session must repeat the statement.
-async fn row_by_row(
-    plan: &MergePlan,
-    access: Rc<TableAccess>,
-    run: &PlanState,
-) -> Result<Changed, SqlError> {
-    let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
-    let mut changed = Changed::default();
-    let mut seen = BTreeSet::new();
-    let mut join = one_by_one(build(&plan.source.plan));
-    while let Some(rows) = join.pull(run).await? {
-        let chosen = choose(plan, rows, &mut seen, run).await?;
-        if !lock_targets(&chosen, &access, run).await? {
-            return Err(TxnError::Changed.into());
+impl<'a> Merge<'a> {
+    fn new(plan: &'a MergePlan, access: Rc<TableAccess>, run: &'a PlanState) -> Self {
+        let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
+        // For transition tables a moved row is deleted and inserted, as in PostgreSQL. Only the events of actions have such tables.
+        let has_action =
+            |event: &u8| plan.actions.iter().any(|action| action.event == Some(*event));
+        writer.capture_moves_as(
+            [TriggerKind::DELETE, TriggerKind::INSERT].map(|event| Some(event).filter(has_action)),
+        );
+        let updates =
+            || plan.actions.iter().filter(|action| action.event == Some(TriggerKind::UPDATE));
+        let assigned = updates().flat_map(|action| &action.values).map(|(at, _)| *at).collect();
+        let keys = updates()
+            .flat_map(|action| key_columns(&access, &action.values, &run.context))
+            .collect();
+        let (locker, rechecker, used, changed) = Default::default();
+        Self { plan, access, run, writer, assigned, keys, locker, rechecker, used, changed }
+    }
+
+    /// Chooses all actions and locks their rows, for SERIALIZABLE. Repeats the join if one of the rows has changed.
+    async fn lock_all(&self) -> Result<VecDeque<Chosen<'a>>, SqlError> {
+        for _ in 0..LOOKS_MAX {
+            let look = self.run.begin_look();
+            let chosen =
+                self.choose(collect(&mut build(&self.plan.source.plan), self.run).await?).await?;
+            if RowLocker::lock_all(
+                chosen.iter().filter_map(|row| row.wanted(&self.access)),
+                self.run,
+            )
+            .await?
+            {
+                return Ok(chosen);
+            }
+            self.run.look_again(look).await?;
         }
-        run.context.charge(chosen.matched.iter().map(|(old, _)| old.key.0.len() + 48).sum())?;
-        perform(plan, chosen, &mut writer, &mut changed, run).await?;
+        Err(changed_too_often())
     }
-    writer.finish().await.map(|()| changed)
-}
 
-/// Locks the matched rows and checks their policies. Returns `false` if one has changed since it was read.
-async fn lock_targets(
-    chosen: &Chosen<'_>,
-    access: &Rc<TableAccess>,
-    run: &PlanState,
-) -> Result<bool, SqlError> {
-    if !are_locked(&chosen.matched, access, LockMode::Exclusive, run).await? {
-        return Ok(false);
-    }
-    for (action, (old, _)) in chosen.actions.iter().zip(&chosen.matched) {
-        let is_delete = action.event == Some(TriggerKind::DELETE);
-        let command = if is_delete { privilege::DELETE } else { privilege::UPDATE };
-        super::constraints::check_policies(access, &run.context, command, false, &old.values)
-            .await?;
-    }
-    Ok(true)
-}
-
-/// Chooses the actions for rows of the join. `seen` has the target rows that have an action already.
-async fn choose<'a>(
-    plan: &'a MergePlan,
-    rows: Vec<Row>,
-    seen: &mut BTreeSet<Key>,
-    run: &PlanState,
-) -> Result<Chosen<'a>, SqlError> {
-    let first = plan.source.first;
-    let mut chosen = Chosen::default();
-    let end = first + plan.source.table.columns.len();
-    for wide in rows {
-        run.context.tick(1).await;
-        // The id of the target row follows its columns. It is null if no target row matches.
-        let target = wide.get(end).and_then(named_row);
-        let mut found = None;
-        for action in plan.actions.iter().filter(|action| action.matched == target.is_some()) {
-            if run.passes(action.condition.as_ref(), &wide).await? {
-                found = Some(action);
-                break;
+    /// Chooses the actions for rows of the join.
+    async fn choose(&self, rows: Vec<Row>) -> Result<VecDeque<Chosen<'a>>, SqlError> {
+        let mut chosen = VecDeque::new();
+        for wide in rows {
+            self.run.context.tick(1).await;
+            let target = target_of(&self.plan.source, &wide);
+            let is_matched = target.is_some();
+            for action in self.plan.actions.iter().filter(|action| action.matched == is_matched) {
+                if self.run.passes(action.condition.as_ref(), &wide).await? {
+                    // An action without an event is DO NOTHING.
+                    let mode = match (action.event, &target) {
+                        (None, _) => break,
+                        (Some(TriggerKind::UPDATE), Some(old)) => {
+                            let rule = ChangeMode::of_update(
+                                &self.access.descriptor,
+                                &action.values,
+                                &self.keys,
+                            );
+                            rule.of_row(old, &wide, self.run).await?
+                        }
+                        _ => LockMode::Exclusive,
+                    };
+                    chosen.push_back(Chosen { action, target, wide, mode });
+                    break;
+                }
             }
         }
-        // An action without an event is DO NOTHING.
-        let Some(action) = found.filter(|action| action.event.is_some()) else { continue };
-        let Some(row) = target else {
-            chosen.new.push((action, wide));
-            continue;
-        };
-        if !seen.insert(row.key.clone()) {
-            let message = "MERGE command cannot affect row a second time";
-            return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message)
-                .hint("Ensure that not more than one source row matches any one target row."));
-        }
-        chosen.matched.push((OldRow { values: wide[first..end].to_vec(), ..row }, wide));
-        chosen.actions.push(action);
+        Ok(chosen)
     }
-    Ok(chosen)
-}
 
-/// Performs the chosen actions, first those for matched rows and then the inserts. The matched rows must be locked.
-async fn perform(
-    plan: &MergePlan,
-    chosen: Chosen<'_>,
-    writer: &mut TableWriter<'_>,
-    changed: &mut Changed,
-    run: &PlanState,
-) -> Result<(), SqlError> {
-    let target = plan.source.first..plan.source.first + plan.source.table.columns.len();
-    // For transition tables a moved row is deleted and inserted, as in PostgreSQL. Only the events of actions have such tables.
-    let has_action = |event: &u8| plan.actions.iter().any(|action| action.event == Some(*event));
-    writer.capture_moves_as(
-        [TriggerKind::DELETE, TriggerKind::INSERT].map(|event| Some(event).filter(has_action)),
-    );
-    // A trigger with UPDATE OF fires if any action of the statement sets its column.
-    let updates = plan.actions.iter().filter(|action| action.event == Some(TriggerKind::UPDATE));
-    let assigned: BTreeSet<usize> =
-        updates.flat_map(|action| &action.values).map(|(at, _)| *at).collect();
-    let matched = chosen
-        .actions
-        .into_iter()
-        .zip(chosen.matched)
-        .map(|(action, (old, wide))| (action, Some(old), wide));
-    for (action, old, mut wide) in
-        matched.chain(chosen.new.into_iter().map(|(action, wide)| (action, None, wide)))
-    {
+    /// Locks the target rows and performs the actions.
+    async fn perform_all(&mut self, mut all: VecDeque<Chosen<'a>>) -> Result<(), SqlError> {
+        let run = self.run;
+        while let Some(first) = all.front() {
+            let key = first.target.as_ref().map(|row| row.key.clone());
+            let mut state = RowState::Same;
+            if let Some(key) = &key {
+                if self.used.contains(key) {
+                    let message = "MERGE command cannot affect row a second time";
+                    return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message).hint(
+                        "Ensure that not more than one source row matches any one target row.",
+                    ));
+                }
+                // The earlier rows take their keys before this one waits.
+                if !self.locker.is_ready() {
+                    self.writer.finish().await?;
+                }
+                let wanted = all.iter().filter_map(|row| row.wanted(&self.access));
+                state = self.locker.next(wanted, (run.context.facts.wait, false), run).await?;
+            }
+            let Some(first) = all.pop_front() else { break };
+            let rows = match state {
+                RowState::Same => VecDeque::from([first]),
+                _ if run.context.open.isolation == Isolation::Serializable => {
+                    return Err(TxnError::Changed.into());
+                }
+                state => Box::pin(self.chosen_again(&first.wide, state)).await?,
+            };
+            for row in rows {
+                let used = key.clone().filter(|_| row.target.is_some());
+                if self.perform(row).await?
+                    && let Some(key) = used
+                {
+                    run.context.charge(key.0.len() + SET_ENTRY_BYTES)?;
+                    self.used.insert(key);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses the actions for a row of the join whose target row has changed or is gone.
+    async fn chosen_again(
+        &mut self,
+        wide: &Row,
+        state: RowState,
+    ) -> Result<VecDeque<Chosen<'a>>, SqlError> {
+        let rows = self
+            .rechecker
+            .rows(self.plan.source.recheck.as_deref(), wide, &[state], self.run)
+            .await?;
+        let chosen = self.choose(rows).await?;
+        let deleted =
+            chosen.iter().filter(|row| row.is_delete()).filter_map(|row| row.target.as_ref());
+        make_exclusive(&self.access, deleted.map(|row| row.key.clone()).collect(), self.run)
+            .await?;
+        Ok(chosen)
+    }
+
+    /// Performs an action whose target row is locked. Returns `false` if a trigger has skipped the row.
+    async fn perform(&mut self, chosen: Chosen<'_>) -> Result<bool, SqlError> {
+        let is_delete = chosen.is_delete();
+        let Chosen { action, target: old, mut wide, .. } = chosen;
+        let Self { plan, access, run, writer, .. } = self;
+        if let Some(old) = &old {
+            let command = if is_delete { privilege::DELETE } else { privilege::UPDATE };
+            check_policies(access, &run.context, command, false, &old.values).await?;
+        }
+        let target = plan.source.first..plan.source.first + plan.source.table.columns.len();
         let mut new = wide[target.clone()].to_vec();
         run.assign(&action.values, &wide, &mut new).await?;
-        let assigned = assigned
+        let assigned = self
+            .assigned
             .iter()
             .map(|at| (*at, false))
             .chain(assigned_columns(&action.values, target.start));
         match &old {
-            Some(old) if action.event == Some(TriggerKind::DELETE) => {
+            Some(old) if is_delete => {
                 if !writer.delete(old).await? {
-                    continue;
+                    return Ok(false);
                 }
             }
             Some(old) if writer.complete_update(old, &mut new, assigned).await? => {
+                if self.keys.iter().any(|at| old.values[*at] != new[*at]) {
+                    Box::pin(make_exclusive(access, vec![old.key.clone()], run)).await?;
+                }
                 writer.update(old, &new).await?
             }
             None if writer.complete(&mut new).await? => writer.insert(&new).await?,
-            _ => continue, // skipped by a trigger
+            _ => return Ok(false), // skipped by a trigger
         }
-        wide.splice(target.clone(), new);
+        wide.splice(target, new);
         let old = old.as_ref().map(|old_row| (&old_row.values[..], old_row.stamp));
-        let new = (action.event != Some(TriggerKind::DELETE)).then_some(writer.last_stamp);
-        changed.add(plan.returning.as_deref(), &wide, (old, new), run).await?;
+        let new = (!is_delete).then_some(writer.last_stamp);
+        self.changed.add(plan.returning.as_deref(), &wide, (old, new), run).await?;
+        Ok(true)
     }
-    Ok(())
 }

@@ -5,12 +5,12 @@ use smallvec::SmallVec;
 use crate::planned::Planned;
 use crate::row_id::OldRow;
 use crate::run::PlanState;
-use crate::scan::Scanner;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::ahead::FirstRow;
+use shardforge_kv::txn::types::Found;
 use shardforge_planner::plan::{Access, ChangeSource, PhysicalPlan, Plan, PlanRoot, TableScan};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::{Datum, Row};
@@ -44,7 +44,7 @@ impl RowQuery {
             PhysicalPlan::Scan(scan) => (scan, None),
             _ => return None, // not a scan
         };
-        let bare = scan.filter.is_none() && scan.lock.is_none() && scan.limit.is_none();
+        let bare = scan.filter.is_none() && scan.limit.is_none();
         if !bare || !plan.ctes.is_empty() || !plan.fields.iter().all(|field| is_plain(&field.ty)) {
             return None;
         }
@@ -167,11 +167,11 @@ pub(crate) async fn rows(
     let Some(key) = key_of(scan) else {
         return Ok(None);
     };
-    let Some(access) = planned.access.as_ref().filter(|_| scan.lock.is_none()) else {
+    let Some(access) = planned.access.as_ref() else {
         return Ok(None);
     };
     let values = run.values(key, &[]).await?;
-    let found = fetch(scan, access, run, &values, LockMode::None, false).await?;
+    let found = fetch(scan, access, run, &values, false).await?;
     let mut out = Vec::with_capacity(1);
     for row in found {
         out.push(match exprs {
@@ -183,7 +183,7 @@ pub(crate) async fn rows(
 }
 
 /// Returns the primary key that a scan reads, if it is exactly one and the scan has neither counters nor row ids.
-fn key_of(scan: &TableScan) -> Option<&[Expr]> {
+pub(crate) fn key_of(scan: &TableScan) -> Option<&[Expr]> {
     match &scan.access {
         Access::Points { index, keys }
             if scan.table.indexes[*index].primary && scan.actual.is_none() && !scan.row_ids =>
@@ -197,45 +197,32 @@ fn key_of(scan: &TableScan) -> Option<&[Expr]> {
     }
 }
 
-/// Returns the complete rows of a scan without a limit, and locks them if requested.
-pub(crate) async fn rows_of(
-    scan: &TableScan,
-    access: &std::rc::Rc<TableAccess>,
-    run: &PlanState,
-    lock: LockMode,
-) -> Result<Vec<OldRow>, SqlError> {
-    if let Some(key) = key_of(scan) {
-        let values = run.values(key, &[]).await?;
-        return fetch(scan, access, run, &values, lock, true).await;
-    }
-    let mut scanner = Scanner::new(scan, access, run).await?.whole_rows().locking(lock);
-    let mut all = Vec::new();
-    while let Some(rows) = scanner.next(run).await? {
-        let bytes = rows.iter().map(|row| super::run::row_bytes(&row.values) + 64).sum();
-        run.context.charge(bytes)?;
-        all.extend(rows);
-    }
-    Ok(all)
-}
-
 /// Reads the row whose primary key has these values. The result is empty if there is none, or if it fails the filter of the scan.
 /// With `whole`, the columns that the scan does not need are decoded, too. Their large values stay references.
-async fn fetch(
+pub(crate) async fn fetch(
     scan: &TableScan,
     access: &TableAccess,
     run: &PlanState,
     values: &[Datum],
-    lock: LockMode,
     whole: bool,
 ) -> Result<Vec<OldRow>, SqlError> {
     if values.iter().any(Datum::is_null) {
         return Ok(Vec::new());
     }
     let (key, route) = access.point(values);
-    let wait = run.context.facts.wait;
-    let txn = &run.context.open.txn;
-    let index_ref = access.rows();
-    let found = txn.get_one(index_ref, route, &key, lock, wait, run.command).await?;
+    let found = run.context.open.txn.get_one(access.rows(), route, &key, run.command).await?;
+    matching_row(scan, access, run, found, whole).await
+}
+
+/// Decodes the row of one key, as [`fetch`] returns it.
+#[inline]
+pub(crate) async fn matching_row(
+    scan: &TableScan,
+    access: &TableAccess,
+    run: &PlanState,
+    found: Option<Found>,
+    whole: bool,
+) -> Result<Vec<OldRow>, SqlError> {
     access.scans(&run.context.services.common.statistics, Some(0)).add(1, found.is_some().into());
     let Some(mut found) = found else { return Ok(Vec::new()) };
     super::large::restore_one(access, &mut found, (&scan.needed, run.command), &run.context)

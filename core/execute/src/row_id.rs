@@ -6,7 +6,7 @@ use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{Found, LockWait, Locking};
+use shardforge_kv::txn::types::{Found, LockWait, RowLockMode};
 use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::RowLock;
@@ -53,7 +53,7 @@ pub(crate) fn named_row(id: &Datum) -> Option<OldRow> {
     Some(OldRow { key: key.to_vec().into(), version, stamp, values: Vec::new() })
 }
 
-/// Returns the lock mode and the wait of a locking clause.
+/// Returns the lock and the wait of a locking clause.
 ///
 /// # Errors
 ///
@@ -62,7 +62,7 @@ pub(crate) fn lock_mode(
     lock: RowLock,
     table: &TableDescriptor,
     run: &PlanState,
-) -> Result<Locking, SqlError> {
+) -> Result<(RowLockMode, LockWait), SqlError> {
     let mode = match lock.strength {
         LockStrength::KeyShare => LockMode::KeyShared,
         LockStrength::Share => LockMode::Shared,
@@ -74,10 +74,11 @@ pub(crate) fn lock_mode(
             .open
             .check_writable_in(&table.schema, &format!("SELECT {}", lock.strength.clause()))?;
     }
-    Ok(match lock.wait {
-        WaitClause::Wait => Locking { mode, wait: run.context.facts.wait },
-        WaitClause::NoWait | WaitClause::SkipLocked => Locking { mode, wait: LockWait::No },
-    })
+    let wait = match lock.wait {
+        WaitClause::Wait => run.context.facts.wait,
+        WaitClause::NoWait | WaitClause::SkipLocked => LockWait::No,
+    };
+    Ok((RowLockMode { mode, only_reads: true }, wait))
 }
 
 /// Returns the error for rows that other transactions changed before each attempt to lock them.

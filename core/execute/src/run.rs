@@ -117,7 +117,7 @@ impl PlanState {
         }
     }
 
-    /// Moves the transaction to a later timestamp and drops everything that was read since `look`. The caller then
+    /// Moves a SERIALIZABLE transaction to a later timestamp and drops everything that was read since `look`. The caller then
     /// reads the rows again. Fails if the first reading has changed rows.
     pub(crate) async fn look_again(&self, look: ReadCheckpoint) -> Result<(), SqlError> {
         let txn = &self.context.open.txn;
@@ -129,11 +129,6 @@ impl PlanState {
         self.ctes.clear();
         self.context.release_to(look.memory_bytes);
         Ok(())
-    }
-
-    /// Whether [`Self::look_again`] would repeat no write, and move no other part of the statement.
-    pub(crate) fn can_look_again(&self, look: ReadCheckpoint) -> bool {
-        look.write_count == self.context.open.txn.write_count() && !self.context.nesting.has_parts()
     }
 
     /// Creates a run for expressions that do not belong to a plan. Its scans find all writes of the transaction.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::counted::RunMeter;
-use crate::row_id::{OldRow, lock_mode};
+use crate::row_id::OldRow;
 use crate::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use crate::scan_steps::{KeySteps, SkippedRange, Step, steps_of};
 use partitions::PartitionScanners;
@@ -18,13 +18,12 @@ use shardforge_base::key::Span;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::{limit, work};
 use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::{Found, GetRequest, LockWait, Locking, ScanRequest};
+use shardforge_kv::txn::types::{Found, GetRequest, LockWait, RowLockMode, ScanRequest};
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::optimize::read_cost;
 use shardforge_planner::plan::{ScanMethod, TableScan};
-use shardforge_sql::store::table_access::{TableAccess, lock_failure};
+use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::codec::has_references;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -52,8 +51,8 @@ pub(crate) struct Scanner {
     needed: Option<Vec<usize>>,
     /// Whether the other columns are decoded, too. Their large values stay references.
     is_whole: bool,
-    lock: LockMode,
-    wait: LockWait,
+    /// The lock that it tries on the rows that it reads, without waiting.
+    lock: RowLockMode,
     row_ids: bool,
     reverse: bool,
     left: Option<usize>,
@@ -121,10 +120,6 @@ impl Scanner {
         index: Option<usize>,
         run: &PlanState,
     ) -> Result<Self, SqlError> {
-        let Locking { mode: lock, wait } = match scan.lock {
-            Some(lock) => lock_mode(lock, &scan.table, run)?,
-            None => Locking { mode: LockMode::None, wait: run.context.facts.wait },
-        };
         let all = scan.needed.iter().all(|needed| *needed);
         let needed = (!all).then(|| {
             scan.needed.iter().enumerate().filter_map(|(at, needed)| needed.then_some(at)).collect()
@@ -134,14 +129,13 @@ impl Scanner {
             counters: Arc::clone(access.scans(&run.context.services.common.statistics, index)),
             filter: scan.filter.clone(),
             needed,
-            lock,
-            wait,
+            lock: RowLockMode::NONE,
             is_whole: false,
             row_ids: scan.row_ids,
             reverse: scan.reverse,
             left: None,
             dropped: 0,
-            // If rows will be locked, start with few. A row that changes before it is locked causes another run.
+            // If rows will be locked, start with few. At SERIALIZABLE a row that changes before it is locked causes another run.
             batch: if scan.row_ids {
                 FIRST_BATCH_TO_LOCK
             } else {
@@ -173,8 +167,8 @@ impl Scanner {
         self
     }
 
-    /// Locks all rows that the scan reads, whether or not they satisfy its filter.
-    pub(crate) fn locking(mut self, lock: LockMode) -> Self {
+    /// Lets each request also lock its first free rows, whether or not they satisfy the filter. That saves a round trip.
+    pub(crate) fn locking(mut self, lock: RowLockMode) -> Self {
         self.lock = lock;
         self
     }
@@ -355,12 +349,12 @@ impl Scanner {
                     self.steps.push_front(Step::Entries(index, keys));
                 }
                 let index_ref = self.access.index_ref(index);
-                let entries = self.get(index_ref, &now, LockMode::None, run).await?;
+                let entries = self.get(index_ref, &now, RowLockMode::NONE, run).await?;
                 self.rows_of(index, entries.into_iter().flatten().collect(), run).await
             }
             Step::EntrySpan(index, span, route) => {
                 let index_ref = self.access.index_ref(index);
-                let batch = self.scan(index_ref, span, route, LockMode::None, run).await?;
+                let batch = self.scan(index_ref, span, route, RowLockMode::NONE, run).await?;
                 if let Some(rest) = batch.resume {
                     self.steps.push_front(Step::EntrySpan(index, rest, route));
                 }
@@ -371,7 +365,7 @@ impl Scanner {
                 }
                 // Drop the entries that are not needed before their rows are fetched.
                 let mut entries = self.without_dropped(batch.rows);
-                if let (Some(left), None, LockMode::None) = (self.left, &self.filter, self.lock) {
+                if let (Some(left), None) = (self.left, &self.filter) {
                     entries.truncate(left);
                 }
                 self.rows_of(index, entries, run).await
@@ -399,12 +393,7 @@ impl Scanner {
     /// Finds the next value of the first key column, and adds the range with that value.
     async fn skip(&mut self, mut skip: Box<SkippedRange>, run: &PlanState) -> Result<(), SqlError> {
         let index = &self.access.descriptor.indexes[skip.index];
-        let request = self.request(
-            self.access.index_ref(index.id),
-            skip.rest.clone(),
-            Route::All,
-            LockMode::None,
-        );
+        let request = self.request(self.access.index_ref(index.id), skip.rest.clone(), Route::All);
         let batch = run
             .context
             .open
@@ -438,9 +427,7 @@ impl Scanner {
     fn rows_max(&self) -> usize {
         let rows_max = match self.left {
             // Request only the rows that are wanted. After misses request more, so that a long series of deleted rows
-            // is not read one by one. With locks this number grows more slowly, because each locked row blocks other
-            // transactions.
-            Some(left) if self.lock != LockMode::None => left.saturating_add(self.missed / 4),
+            // is not read one by one.
             Some(left) if self.filter.is_none() => left.saturating_add(self.missed),
             _ => self.batch,
         };
@@ -471,14 +458,19 @@ impl Scanner {
         let txn = &run.context.open.txn;
         let index_ref = self.access.rows();
         let lock = self.lock;
-        let found = if txn.has_several_shards() {
+        let found = if txn.has_several_shards() || lock != RowLockMode::NONE {
             self.get(index_ref, &self.access.routed(keys)?, lock, run).await?
         } else {
             // This saves decoding the keys for their hashes.
-            let request = GetRequest { index_ref, route: Route::All, keys, lock, wait: self.wait };
-            txn.get_as_of(request, run.command).await.map_err(|failure| self.failed(failure))?
+            let request = GetRequest {
+                index_ref,
+                route: Route::All,
+                keys,
+                lock: LockMode::None,
+                wait: LockWait::No,
+            };
+            txn.get_as_of(request, run.command).await?
         };
-        // A row may have been deleted while the statement waited for its lock. Its entry is skipped.
         let index = self.access.descriptor.indexes.iter().find(|known| known.id == index);
         let mut rows = Vec::with_capacity(found.len());
         for (entry, row) in entries.iter().zip(found) {
@@ -513,16 +505,10 @@ impl Scanner {
         &self,
         index_ref: IndexRef,
         keys: &[RoutedKey],
-        lock: LockMode,
+        lock: RowLockMode,
         run: &PlanState,
     ) -> Result<Vec<Option<Found>>, SqlError> {
-        let read = run.context.open.txn.read_routed(
-            index_ref,
-            keys,
-            Locking { mode: lock, wait: self.wait },
-            run.command,
-        );
-        Box::pin(read).await.map_err(|failure| self.failed(failure))
+        Ok(Box::pin(run.context.open.txn.read_and_lock(index_ref, keys, lock, run.command)).await?)
     }
 
     async fn scan(
@@ -530,30 +516,26 @@ impl Scanner {
         index_ref: IndexRef,
         span: Span,
         route: Route,
-        lock: LockMode,
+        lock: RowLockMode,
         run: &PlanState,
     ) -> Result<shardforge_kv::txn::types::ScanBatch, SqlError> {
-        let request = self.request(index_ref, span, route, lock);
+        let request = self.request(index_ref, span, route);
         self.record_request(request.rows_max);
-        let answer = run.context.open.txn.scan_as_of(request, run.command).await;
-        answer.map_err(|failure| self.failed(failure))
+        Ok(run.context.open.txn.scan_and_lock(request, lock, run.command).await?)
     }
 
-    fn request(
-        &self,
-        index_ref: IndexRef,
-        span: Span,
-        route: Route,
-        lock: LockMode,
-    ) -> ScanRequest {
+    fn request(&self, index_ref: IndexRef, span: Span, route: Route) -> ScanRequest {
         let reverse = self.reverse;
-        let wait = self.wait;
         let rows_max = self.rows_max();
-        ScanRequest { index_ref, route, span, reverse, rows_max, lock, wait }
-    }
-
-    fn failed(&self, failure: TxnError) -> SqlError {
-        lock_failure(failure, self.wait, &self.access.descriptor.name)
+        ScanRequest {
+            index_ref,
+            route,
+            span,
+            reverse,
+            rows_max,
+            lock: LockMode::None,
+            wait: LockWait::No,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use crate::operator::Operator;
 use crate::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, PlanState, row_bytes};
 use crate::scan::{Scanner, reader_of};
+use shardforge_kv::txn::types::RowLockMode;
 use shardforge_pg_catalog::large_objects;
 use shardforge_planner::plan::TableScan;
 use shardforge_sql::store::large_object::LargeObjectScan;
@@ -41,6 +42,8 @@ impl Operator for ValuesOp {
 pub(crate) struct ScanOp {
     pub(crate) scan: Rc<TableScan>,
     pub(crate) scanner: Option<Scanner>,
+    /// As in [`Scanner::locking`].
+    pub(crate) lock: RowLockMode,
 }
 
 impl Operator for ScanOp {
@@ -50,7 +53,8 @@ impl Operator for ScanOp {
                 Some(scanner) => scanner,
                 None => {
                     let access = reader_of(&self.scan);
-                    self.scanner.insert(Scanner::new(&self.scan, &access, run).await?)
+                    self.scanner
+                        .insert(Scanner::new(&self.scan, &access, run).await?.locking(self.lock))
                 }
             };
             let rows = scanner.next_values(run).await?;

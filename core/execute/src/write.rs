@@ -425,7 +425,14 @@ impl<'a> TableWriter<'a> {
             let old_hash = self.access.hash_of(&old.values, &old.key)?;
             let index_ref = self.access.rows();
             let tag = self.tags[0];
-            self.push(index_ref, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
+            self.push(
+                index_ref,
+                old_hash,
+                old.key.clone(),
+                WriteKind::Move(key.clone()),
+                old.version,
+                tag,
+            );
             self.push(index_ref, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
         address::note_replaced(context, &old.key, Some(&key));
@@ -548,7 +555,7 @@ impl<'a> TableWriter<'a> {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) | WriteKind::Put(row) => {
                 row.len()
             }
-            WriteKind::Delete | WriteKind::Move | WriteKind::Free => 0,
+            WriteKind::Delete | WriteKind::Move(_) | WriteKind::Free => 0,
         };
         self.bytes += key.0.len() + body + 32;
         self.unsent += 1;

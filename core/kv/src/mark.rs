@@ -202,6 +202,7 @@ marks! {
     // Statements at a node that does not lead
     TimestampKept, Occasional: "a statement takes no new timestamp";
     LockedBeside, Occasional: "a lock is requested beside a timestamp";
+    LocksGivenBack, Occasional: "a transaction gives back locks that it has not used";
     // Old versions
     ThresholdRaised, Occasional: "a threshold is proposed";
     VersionsCollected, Occasional: "old versions are removed";

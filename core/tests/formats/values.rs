@@ -532,7 +532,7 @@ fn peer_message() -> Case {
         hash: 0xabcd,
         key: key.clone(),
         row: Some(Bytes::from_static(b"row")),
-        is_moved: false,
+        succession: Default::default(),
         expect: Expect::Seen(Some(Timestamp(5))),
     };
     let body = CommitBody {

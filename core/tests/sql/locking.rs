@@ -252,8 +252,9 @@ fn a_subquery_that_runs_for_each_row_takes_memory_for_one_run() {
     }
 }
 
+/// At READ COMMITTED a changed row has lost its address, as in PostgreSQL. Only a locking query goes on to the next row.
 #[test]
-fn a_statement_chooses_addresses_again_if_their_rows_change() {
+fn only_serializable_chooses_addresses_again_if_their_rows_change() {
     let next = "select ctid from q where n = 0 order by a limit 1";
     let claim = "update q set n = n + 1";
     let statements = [
@@ -291,7 +292,13 @@ fn a_statement_chooses_addresses_again_if_their_rows_change() {
                 }
                 assert_eq!(world.query(&first, "commit"), "COMMIT\n");
                 answer += &new_replies(&mut world, &second);
-                let is_right = matches!(&*answer, "2\nUPDATE 1\n" | "2\nDELETE 1\n");
+                let is_right = match level == "serializable"
+                    || sql.contains("for update")
+                    || sql.contains("not in")
+                {
+                    true => matches!(&*answer, "2\nUPDATE 1\n" | "2\nDELETE 1\n"),
+                    false => matches!(&*answer, "UPDATE 0\n" | "DELETE 0\n"),
+                };
                 assert!(is_right, "{level}: {key}: {change}: {sql}: {answer}");
             }
         }

@@ -125,8 +125,11 @@ fn repeatable_read_refuses_to_change_rows_that_have_changed() {
             world.query(&first, "begin; set transaction_retry = off; select 1");
             world.query(&second, change);
             let failed = world.query(&first, sql);
-            let message = "ERROR 40001: could not serialize access due to concurrent update";
-            assert!(failed.contains(message), "{change}; {sql}: {failed}");
+            let is_delete = change.starts_with("delete") && !sql.starts_with("select");
+            let cause = if is_delete { "delete" } else { "update" };
+            let message =
+                format!("ERROR 40001: could not serialize access due to concurrent {cause}");
+            assert!(failed.contains(&message), "{change}; {sql}: {failed}");
             assert_eq!(world.query(&first, "commit"), "ROLLBACK\n");
         }
     }

@@ -112,6 +112,7 @@ impl PeerMessageKind {
     fn of_request(body: &RequestBody) -> Self {
         match body {
             RequestBody::Get(..)
+            | RequestBody::Lock(..)
             | RequestBody::Scan(..)
             | RequestBody::BeginAndGet { .. }
             | RequestBody::Block(..)
@@ -127,7 +128,9 @@ impl PeerMessageKind {
             RequestBody::Resolve(..) => Self::Resolve,
             RequestBody::Settle(..) => Self::Settle,
             RequestBody::Spill(..) | RequestBody::Ingest(..) => Self::Spill,
-            RequestBody::Release { .. } | RequestBody::ReleaseSince { .. } => Self::Release,
+            RequestBody::Release { .. }
+            | RequestBody::ReleaseSince { .. }
+            | RequestBody::Unlock { .. } => Self::Release,
             RequestBody::Keep { .. } => Self::Keep,
             RequestBody::Waits { .. } | RequestBody::Blockers { .. } | RequestBody::Link { .. } => {
                 Self::Waits

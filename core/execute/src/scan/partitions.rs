@@ -192,7 +192,11 @@ impl Scanner {
             };
             // Read its next batch. In a merge, the partitions share the limit on the rows of a batch.
             let (scanner, waiting) = &mut parts.all[at];
-            (scanner.lock, scanner.wait, scanner.left) = (self.lock, self.wait, self.left);
+            scanner.left = self.left;
+            // A merge reads rows before their turn, so it must not lock them.
+            if keys.is_empty() {
+                scanner.lock = self.lock;
+            }
             if !keys.is_empty() {
                 scanner.batch = scanner.batch.min(limit::SCAN_ROWS_MAX.div_ceil(count).max(8));
             }

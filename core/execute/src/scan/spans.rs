@@ -32,7 +32,7 @@ impl Scanner {
     #[inline]
     pub(super) fn has_more_spans(&mut self) -> bool {
         if self.steps.front().and_then(parts).is_none()
-            || self.lock != LockMode::None
+            || self.lock.mode != LockMode::None
             || self.left.is_some()
             || 0 < self.dropped
         {
@@ -52,8 +52,7 @@ impl Scanner {
         self.steps.push_front(first);
         let reads =
             self.steps.iter().map_while(parts).take(self.spans_max).map(|(_, span, route)| {
-                let request =
-                    self.request(self.access.index_ref(index), span.clone(), route, LockMode::None);
+                let request = self.request(self.access.index_ref(index), span.clone(), route);
                 run.context
                     .open
                     .txn

@@ -14,7 +14,7 @@ impl Scanner {
     fn values_now(&mut self, run: &PlanState) -> Result<Option<Vec<Row>>, SqlError> {
         // Only a plain read of a span qualifies. The general path handles all other cases.
         let Some(Step::Span(span, route)) = self.steps.front() else { return Ok(None) };
-        if self.lock != LockMode::None
+        if self.lock.mode != LockMode::None
             || self.row_ids
             || 0 < self.dropped
             || self.left == Some(0)
@@ -28,7 +28,7 @@ impl Scanner {
         // Decode the rows directly from the cache.
         let route = *route;
         let index_ref = self.access.rows();
-        let request = self.request(index_ref, span.clone(), route, LockMode::None);
+        let request = self.request(index_ref, span.clone(), route);
         let mut rows = Vec::with_capacity(request.rows_max.min(FIRST_BATCH));
         let mut failed = false;
         let mut take = |row: &[u8]| match self.decode(row) {

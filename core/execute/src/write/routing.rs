@@ -204,7 +204,7 @@ impl TableWriter<'_> {
         if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
             return Ok(false);
         }
-        self.remove(old, WriteKind::Move).await?;
+        self.remove(old, WriteKind::Move(Default::default())).await?;
         self.capture_moved(0, &old.values)?;
         let arrives = self.complete_routed(row).await?;
         if !arrives {

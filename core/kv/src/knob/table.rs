@@ -138,8 +138,8 @@ knobs! {
     lock_keep: Duration = 5_000, 100..=5_000, rounds 10;
     /// Ended transactions that are kept, to refuse their late requests. Also the limit of `victims`.
     lock_ended_max: usize = 4_096, 1..=64;
-    /// Versions of one key that are searched. A key with more counts as moved, so its reader reads again.
-    moved_versions_max: usize = 256, 1..=8;
+    /// Versions of one key that are searched for the end of a row. After more changes, its lock fails with 40001.
+    identity_versions_max: usize = 16_384, 8..=64;
     /// How far the replicated limit is ahead of the clock, in milliseconds.
     oracle_ahead_ms: u64 = 500, 20..=2_000;
     /// How far the time may pass the limit before a request waits for a new limit, in milliseconds.
@@ -321,8 +321,6 @@ knobs! {
     stale_unclosed_age_max: Duration = 8_000, 10..=8_000;
     /// Timestamps that a node keeps for stale transactions.
     stale_grants_max: usize = 32, 2..=32;
-    /// How often a statement moves to a later timestamp because the rows it locks keep changing.
-    statement_moves_max: usize = 32, 2..=8;
     /// Maximum number of closed tables. Uses of older ones are not delayed; only the fences at the shards protect them.
     closed_tables_max: usize = 10_000, 1..=3;
     /// How long the reservation of a block of numbers waits for a lock.

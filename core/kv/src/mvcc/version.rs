@@ -7,13 +7,19 @@
 //!
 //! ```text
 //! key ‖ !timestamp (8 bytes, big-endian, inverted: newest first)
-//!   → flags u8 (bit 0: tombstone; bit 1: moved; others zero) ‖ schema version varint ‖ hash16 u16be ‖ row
+//!   → flags u8 ‖ schema version varint ‖ hash16 u16be [‖ length varint ‖ successor] ‖ row
 //! ```
+//!
+//! The flags are 1 for a tombstone, 2 if a successor follows, and 4 for a row that takes the key of another one. The
+//! successor is the new key of the row that had this key. See `docs/decisions/1300-row-identity.md`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::storage::garbage::TOMBSTONE;
-use shardforge_base::codec::{CodecError, Reader, put_varint};
+use shardforge_base::codec::{CodecError, Reader, put_blob, put_varint};
+use shardforge_base::key::Key;
+use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
 /// Length of the timestamp at the end of a store key, in bytes.
@@ -24,6 +30,20 @@ pub const HEADER_BYTES_MAX: usize = 8;
 
 /// The flag of a version whose transaction has given the previous row of the key another key.
 const MOVED: u8 = 2;
+/// The flag of a row that is not the previous row of its key.
+const REPLACES: u8 = 4;
+
+/// How a version relates to the previous row of its key.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub enum Succession {
+    /// It is a version of that row, or its tombstone.
+    #[default]
+    Same,
+    /// It is another row. The previous one, if there was one, is deleted.
+    Replaced,
+    /// The previous row has got this key. An empty key means that the row has left the table.
+    Moved(Box<Key>),
+}
 
 /// The part of a version that can be read without the catalog.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -47,19 +67,25 @@ pub struct VersionValue {
 
 /// Encodes a version. The row of a tombstone is ignored.
 pub fn encode(header: VersionHeader, row: &[u8]) -> Bytes {
+    encode_after(&Succession::Same, header, row)
+}
+
+/// As [`encode`], for a version that may end the previous row of its key.
+pub fn encode_after(succession: &Succession, header: VersionHeader, row: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(row.len() + HEADER_BYTES_MAX);
     put_header(&mut out, header);
+    match succession {
+        Succession::Same => {}
+        Succession::Replaced => out[0] |= REPLACES,
+        Succession::Moved(key) => {
+            out[0] |= MOVED;
+            put_blob(&mut out, &key.0);
+        }
+    }
     if !header.tombstone {
         out.put_slice(row);
     }
     out.freeze()
-}
-
-/// Returns an encoded version with the flag that [`is_moved`] tests.
-pub fn mark_moved(value: &[u8]) -> Bytes {
-    let mut out = value.to_vec();
-    out.iter_mut().take(1).for_each(|flags| *flags |= MOVED);
-    out.into()
 }
 
 /// Appends an encoded header.
@@ -97,12 +123,15 @@ pub fn decode_owned(mut value: Bytes) -> Result<VersionValue, CodecError> {
 pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let mut reader = Reader::new(value);
     let flags = reader.u8()?;
-    if flags & !(TOMBSTONE | MOVED) != 0 {
+    if flags & !(TOMBSTONE | MOVED | REPLACES) != 0 {
         return Err(CodecError::Malformed("version has unknown flags"));
     }
     let schema = u32::try_from(reader.varint()?)
         .map_err(|_| CodecError::Malformed("schema version over 32 bits"))?;
     let hash = reader.u16()?;
+    if flags & MOVED != 0 {
+        reader.blob(limit::KEY_BYTES_MAX)?;
+    }
     let tombstone = flags & TOMBSTONE != 0;
     if tombstone && !reader.is_empty() {
         return Err(CodecError::Malformed("tombstone contains a row"));
@@ -115,9 +144,17 @@ pub fn is_tombstone(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & TOMBSTONE != 0)
 }
 
-/// Whether the previous row of a key has got another key. The version is a tombstone, or a row that has taken the key.
-pub fn is_moved(value: &[u8]) -> bool {
-    value.first().is_some_and(|flags| flags & MOVED != 0)
+/// Whether an encoded version has another [`Succession`] than `Same`.
+pub fn changes_identity(value: &[u8]) -> bool {
+    value.first().is_some_and(|flags| flags & (MOVED | REPLACES) != 0)
+}
+
+/// Returns the new key of the row that had the key of an encoded version, if that row has moved.
+pub fn successor(value: &[u8]) -> Option<Key> {
+    let (_, rest) = value.split_first().filter(|(flags, _)| *flags & MOVED != 0)?;
+    let mut reader = Reader::new(rest);
+    reader.varint().and_then(|_| reader.u16()).ok()?;
+    reader.blob(limit::KEY_BYTES_MAX).ok().map(|key| key.to_vec().into())
 }
 
 /// Returns the key of a version in the store: `key ‖ !timestamp`.
@@ -185,5 +222,9 @@ mod tests {
         assert_eq!(encode(header, b"row").as_ref(), b"\x00\xac\x02\xab\xcdrow");
         let gone = VersionHeader { tombstone: true, schema: 1, hash: 2 };
         assert_eq!(encode(gone, b"ignored").as_ref(), b"\x01\x01\x00\x02");
+        let key = Key::from(b"to".to_vec());
+        let moved = encode_after(&Succession::Moved(Box::new(key.clone())), header, b"row");
+        assert_eq!(moved.as_ref(), b"\x02\xac\x02\xab\xcd\x02torow");
+        assert_eq!((successor(&moved), split(&moved).unwrap().1), (Some(key), &b"row"[..]));
     }
 }

@@ -4,7 +4,7 @@
 //! checks the versions that its transaction has seen. So a lock may also be released early.
 //!
 //! Locks are granted in the order of the requests, unless they are compatible. A holder that requests a stronger mode
-//! goes first. A request waits for a limited time (a slice). The transaction keeps its place in the queue for its next
+//! goes first, and so does a request for a row that its holders admit. A request waits for a limited time (a slice). The transaction keeps its place in the queue for its next
 //! request.
 //!
 //! A schema change also waits, at each node, for transactions that use its table. It registers these waits here
@@ -22,6 +22,7 @@ use smallvec::SmallVec;
 
 use super::error::ReplicaError;
 use super::request::{LockMode, LockToken, TxnRef};
+use super::spill::table_of;
 use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
@@ -30,6 +31,7 @@ use shardforge_base::id::{Incarnation, NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
 use shardforge_base::map::{FixedMap, FixedSet, KeyedMap};
+use shardforge_base::routing::IndexRef;
 use shardforge_base::time::Mono;
 
 /// Keys that are locked or waited for at one leader.
@@ -43,6 +45,8 @@ struct Holder {
     txn: TxnId,
     mode: LockMode,
     token: LockToken,
+    /// Whether only queries have asked for the lock, so that the row is not written.
+    only_reads: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +97,10 @@ pub struct LockTable {
     reports: FixedMap<NodeId, Vec<TxnId>>,
     ended: FixedSet<TxnId>,
     ended_order: VecDeque<TxnId>,
+}
+
+fn is_of_user_table(key: &Key) -> bool {
+    !IndexRef { table: table_of(key), ..IndexRef::default() }.is_system()
 }
 
 impl Entry {
@@ -188,14 +196,19 @@ impl LockTable {
             return Err(ReplicaError::Limit("locks of one shard".to_owned()));
         }
         let entry = self.locks.entry(key.clone()).or_default();
-        let held = entry.holder(txn.id).map(|holder| (holder.mode, holder.token));
+        let held = entry.holders.iter_mut().find(|holder| holder.txn == txn.id).map(|holder| {
+            holder.only_reads &= !mode.covers(LockMode::NoKeyExclusive);
+            (holder.mode, holder.token)
+        });
         if let Some((had, token)) = held
             && had.covers(mode)
         {
             return Ok(Acquired::Granted(token));
         }
         // A holder that requests a stronger mode goes before the waiters, because they wait for this holder.
-        let free = held.is_some() || mode.is_compatible(entry.strongest_waiter());
+        // As in PostgreSQL, so does each request for a row that the holders admit.
+        let free =
+            held.is_some() || mode.is_compatible(entry.strongest_waiter()) || is_of_user_table(key);
         if free && entry.admits(txn.id, mode) {
             let has_waited = self.leave_queue(txn.id).is_some();
             let token = self.grant(txn.id, key, mode);
@@ -272,7 +285,7 @@ impl LockTable {
                 return holder.token;
             }
             None => {
-                entry.holders.push(Holder { txn, mode, token });
+                entry.holders.push(Holder { txn, mode, token, only_reads: false });
                 let held = self.held.entry(txn).or_default();
                 held.keys.push(key.clone());
                 held.at = self.now;

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{Command, Part, VersionWrite};
 use super::gc::DeadVersions;
+use super::identity::IdentityChanges;
 use super::intent::{Intents, PreparedPart};
 use super::periods::ClockHistory;
 use super::row_cache::Newest;
@@ -92,8 +93,7 @@ pub struct Machine {
     newest: RefCell<Newest>,
     dead_versions: DeadVersions,
     commits: Cell<u64>,
-    /// The newest applied commit that has given a row another key.
-    pub(super) last_move: Cell<Timestamp>,
+    pub(super) identity_changes: IdentityChanges,
     on_verdict: RefCell<Option<OnVerdict>>,
     on_retirement: OnceCell<Box<dyn Fn()>>,
 }
@@ -117,7 +117,7 @@ impl Machine {
             newest: RefCell::default(),
             dead_versions: DeadVersions::default(),
             commits: Cell::new(0),
-            last_move: Cell::default(),
+            identity_changes: IdentityChanges::default(),
             on_verdict: RefCell::default(),
             on_retirement: OnceCell::new(),
         }))
@@ -392,8 +392,8 @@ impl Machine {
         for write in writes {
             self.dead_versions.written(family_of(write.index), write.key.as_ref(), at);
             newest.applied(&write.key, at, &write.value);
-            if version::is_moved(&write.value) {
-                self.last_move.set(self.last_move.get().max(at));
+            if version::changes_identity(&write.value) {
+                self.identity_changes.note(&write.key, at);
             }
         }
     }

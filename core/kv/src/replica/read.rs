@@ -15,8 +15,8 @@ use super::lock::Acquired;
 use super::range_cache::RowRef;
 use super::replica::Replica;
 use super::request::{
-    GetBody, KeyRead, LockMode, LockToken, ScanBody, ShardResponse, SpanRead, StoredVersion,
-    TxnRef, Wait,
+    GetBody, KeyRead, LockAnswer, LockBody, LockMode, LockTarget, LockToken, ScanBody,
+    ShardResponse, SpanRead, StoredVersion, TxnRef, Wait,
 };
 use super::reservation::ReadTarget;
 use super::row_cache::NewestVersion;
@@ -114,29 +114,8 @@ impl Replica {
         body: &GetBody,
     ) -> Option<Result<ShardResponse, ReplicaError>> {
         let [key] = body.keys.as_slice() else { return None };
-        self.check_age(body.at).ok()?;
+        let version = self.cached_for(body, key)?;
         let locking = body.lock != LockMode::None;
-        let at = if locking { Timestamp::MAX } else { body.at };
-
-        // Leave the request to `get` if the cache is off, or if another write could make the read wait or fail.
-        if self.config.row_cache_bytes == 0
-            || self.latched([key], at).is_some()
-            || self.is_reserved(ReadTarget::Key(key), body.at, body.txn.id)
-            || self.is_spilled(key, body.at)
-            || self.has_lost_writes(body.txn)
-            || (locking
-                && self.guard_of(body.txn.id, [key].into_iter(), LockMode::Exclusive).is_some())
-        {
-            return None;
-        }
-
-        // Read the version from the row cache. If it is too new and the row may have moved, `get` must follow it.
-        let version = self.ports.machine.newest().borrow().version(key, at)?;
-        if version.as_ref().is_some_and(|version| body.at < version.timestamp)
-            && self.may_have_moves(&body.keys, body.at)
-        {
-            return None;
-        }
         let mut tokens = Vec::new();
         let mut leader = self.leader.borrow_mut();
 
@@ -157,8 +136,28 @@ impl Replica {
         Some(Ok(ShardResponse::Versions { versions: vec![version.map(stored)], tokens }))
     }
 
+    /// Returns the version of a request's key from the row cache. Returns `None` if it is not there, or if another write
+    /// could make the request wait or fail.
+    #[inline]
+    pub(super) fn cached_for(&self, body: &GetBody, key: &Key) -> Option<Option<Version>> {
+        self.check_age(body.at).ok()?;
+        let locking = body.lock != LockMode::None;
+        let at = if locking { Timestamp::MAX } else { body.at };
+        if self.config.row_cache_bytes == 0
+            || self.latched([key], at).is_some()
+            || self.is_reserved(ReadTarget::Key(key), body.at, body.txn.id)
+            || self.is_spilled(key, body.at)
+            || self.has_lost_writes(body.txn)
+            || (locking
+                && self.guard_of(body.txn.id, [key].into_iter(), LockMode::Exclusive).is_some())
+        {
+            return None;
+        }
+        self.ports.machine.newest().borrow().version(key, at)
+    }
+
     /// Returns the newest versions at or below `at`, and protects them in the timestamp cache.
-    async fn read_keys(
+    pub(super) async fn read_keys(
         &self,
         term: u64,
         index_ref: IndexRef,
@@ -275,12 +274,8 @@ impl Replica {
         if wait == Wait::No {
             // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
-        } else if lock == LockMode::KeyShared
-            && self.is_reserved(ReadTarget::Keys(keys), at, txn.id)
-        {
-            // Stronger locks exclude the writer, so the lock table orders them.
-            Box::pin(self.await_reservations(term, ReadTarget::Keys(keys), at, txn.id)).await?;
         }
+        self.await_reserved_keys(term, body).await?;
         loop {
             let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
             let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
@@ -290,7 +285,7 @@ impl Replica {
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
             let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
             // Between two reads of the store a batch may be applied, so only a single read can omit the states.
-            let mut versions = if self.are_spilled(keys, at) || knob::keys_read_max() < keys.len() {
+            let versions = if self.are_spilled(keys, at) || knob::keys_read_max() < keys.len() {
                 let reader = BatchReader { txn: txn.id, last_batch };
                 let newest = Box::pin(self.newest_filtered(term, keys, reader, at)).await?;
                 for ((_, owner), before) in newest.iter().zip(&mut before) {
@@ -304,9 +299,6 @@ impl Replica {
             } else {
                 self.newest_of_keys(term, family_of(index_ref.index), keys, Timestamp::MAX).await?
             };
-            if blocker.is_none() && self.may_have_moves(keys, at) {
-                Box::pin(self.mark_moves(term, body, &mut versions)).await?;
-            }
             self.check_age(at)?;
             let Some(owner) = blocker else {
                 return Ok((
@@ -362,7 +354,10 @@ impl Replica {
         latch.or_else(|| self.intent(|intents| intents.on(keys.into_iter(), at)))
     }
 
-    fn intent(&self, find: impl FnOnce(&Intents) -> Option<(Timestamp, Event)>) -> Option<Event> {
+    pub(super) fn intent(
+        &self,
+        find: impl FnOnce(&Intents) -> Option<(Timestamp, Event)>,
+    ) -> Option<Event> {
         let found = self.ports.machine.with_intents(|intents| find(intents));
         found.map(|(_, settled)| settled)
     }
@@ -409,16 +404,27 @@ impl Replica {
         if body.lock == LockMode::None || rows.is_empty() {
             return Ok(ShardResponse::Rows { rows, tokens: Vec::new(), resume });
         }
-        let keys: Vec<Key> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let ScanBody { txn, index_ref, at, last_batch, lock, wait, .. } = *body;
-        let (newest, tokens) = self
-            .lock_and_read(term, &GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
-            .await?;
-        let newer = newest.iter().flatten().map(|version| version.at).max();
-        if let Some(newer) = newer.filter(|newer| body.at < *newer) {
-            return Ok(ShardResponse::Newer(newer));
-        }
+        let tokens = Box::pin(self.lock_scanned(term, body, &rows)).await?;
         Ok(ShardResponse::Rows { rows, tokens, resume })
+    }
+
+    /// Locks the first rows of a scan without waiting. Returns the tokens up to the first row that is busy or has changed.
+    async fn lock_scanned(
+        &self,
+        term: u64,
+        body: &ScanBody,
+        rows: &[(Key, StoredVersion)],
+    ) -> Result<Vec<LockToken>, ReplicaError> {
+        let ScanBody { txn, index_ref, at, last_batch, lock, only_reads, .. } = *body;
+        let keys = Vec::from_iter(rows.iter().map(|(key, _)| key.clone()));
+        let held = keys.iter().map(|key| self.leader.borrow().locks.mode_of(txn.id, key)).collect();
+        let read = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
+        let target = LockTarget::Row { only_reads, is_fixed: true };
+        let answers = match self.lock_in_order(term, &LockBody { read, target, held }).await {
+            Err(ReplicaError::LockTimeout) => Vec::new(),
+            answers => answers?,
+        };
+        Ok(answers.iter().map_while(LockAnswer::token).collect())
     }
 
     /// Returns the live rows of the first part of a span. Only this part stays in the timestamp cache.

@@ -221,6 +221,7 @@ impl Replica {
         let term = self.certain_term(request.shard)?;
         match &request.body {
             RequestBody::Get(body) => self.try_get(term, body),
+            RequestBody::Lock(body) => self.try_lock_in_order(term, body),
             RequestBody::Timestamp(body) => self.try_timestamps(term, body).map(Ok),
             // All others wait for locks or for the log.
             _ => None,
@@ -243,8 +244,12 @@ impl Replica {
 
         match &request.body {
             RequestBody::Get(body) => Ok(self.unless_lost(body.txn, self.get(body).await?)),
-            RequestBody::BeginAndGet { read, catalog_version } => {
-                self.begin_and_get(read, *catalog_version).await
+            RequestBody::Lock(body) => {
+                let answers = self.lock_in_order(self.enter().await?, body).await?;
+                Ok(self.unless_lost(body.read.txn, ShardResponse::Locks(answers)))
+            }
+            RequestBody::BeginAndGet { read, target, catalog_version } => {
+                Box::pin(self.begin_and_get(read, *target, *catalog_version)).await
             }
             RequestBody::Scan(body) => Ok(self.unless_lost(body.txn, self.scan(body).await?)),
             RequestBody::Stale(read) => Box::pin(self.read_stale(read)).await,
@@ -310,6 +315,10 @@ impl Replica {
             }
             RequestBody::ReleaseSince { txn, since } => {
                 self.leader.borrow_mut().locks.release_since(*txn, *since);
+                Ok(ShardResponse::Done)
+            }
+            RequestBody::Unlock { txn, locks } => {
+                self.leader.borrow_mut().locks.give_back(*txn, locks);
                 Ok(ShardResponse::Done)
             }
             RequestBody::Keep { txns } => {

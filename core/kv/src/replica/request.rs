@@ -29,7 +29,7 @@ pub use commit::{
 };
 pub use fragment::{FragmentBody, FragmentPage};
 pub use history::HistoryBody;
-pub use lock::{LockMode, LockToken, TableUse, Wait};
+pub use lock::{LockAnswer, LockBody, LockMode, LockTarget, LockToken, TableUse, Wait};
 
 /// A request to a shard.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -88,7 +88,7 @@ pub struct SpanRead<'a> {
 pub enum RequestBody {
     /// Reads keys, and locks them if requested.
     Get(GetBody),
-    /// Reads the first part of a span, and locks its rows if requested.
+    /// Reads the first part of a span. Locks its first rows if requested, but does not wait for them.
     Scan(ScanBody),
     /// Commits a transaction, or prepares a part of it.
     Commit(CommitBody),
@@ -193,6 +193,8 @@ pub enum RequestBody {
     BeginAndGet {
         /// The read, without a timestamp.
         read: GetBody,
+        /// What it locks, as in [`RequestBody::Lock`].
+        target: Option<LockTarget>,
         /// The keys are read only if the catalog has this version.
         catalog_version: u64,
     },
@@ -223,6 +225,15 @@ pub enum RequestBody {
     History(Box<HistoryBody>),
     /// Returns the periods of the oracle. For the system shard.
     ClockHistory,
+    /// Locks keys in their order. Response: `Locks`.
+    Lock(LockBody),
+    /// Gives back locks that a running transaction has not used.
+    Unlock {
+        /// The transaction.
+        txn: TxnId,
+        /// The keys, each with the mode that remains and the token of its lock.
+        locks: Vec<(Key, LockMode, LockToken)>,
+    },
 }
 
 /// The reads that a follower serves.
@@ -256,6 +267,7 @@ impl RequestBody {
             | Self::Keep { .. }
             | Self::Release { .. }
             | Self::ReleaseSince { .. }
+            | Self::Unlock { .. }
             | Self::CoordinatorDead { .. }
             | Self::Resolve(_)
             | Self::Settle(_)
@@ -327,10 +339,10 @@ pub struct ScanBody {
     pub reverse: bool,
     /// The maximum number of rows.
     pub rows_max: u32,
-    /// The lock to take on each row found.
+    /// The lock to try on the rows found.
     pub lock: LockMode,
-    /// How long to wait for locks.
-    pub wait: Wait,
+    /// Whether that lock is one of a query.
+    pub only_reads: bool,
 }
 
 /// Asks whether earlier reads are valid at a later timestamp.
@@ -457,14 +469,13 @@ pub enum ShardResponse {
     Rows {
         /// The live rows in scan order.
         rows: Vec<(Key, StoredVersion)>,
-        /// A token for each locked row. Empty if the request takes no locks.
+        /// A token for each of the first rows that are locked.
         tokens: Vec<LockToken>,
         /// The rest of the span, if the scan stopped at a limit.
         resume: Option<Span>,
     },
-    /// To a locking `Scan` that found a row with a newer version than its timestamp. Scan again with this timestamp
-    /// or a later one. The locks are kept.
-    Newer(Timestamp),
+    /// To `Lock`: an answer for each of the first keys.
+    Locks(Vec<LockAnswer>),
     /// To `Commit`.
     Commit(CommitOutcome),
     /// To `Resolve`: the commit timestamp. `None` if the transaction is not committed and never will be.

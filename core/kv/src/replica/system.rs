@@ -7,7 +7,9 @@ use super::error::ReplicaError;
 use super::oracle::{Granting, Oracle};
 use super::proposer::Tail;
 use super::replica::Replica;
-use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
+use super::request::{
+    BeatBody, GetBody, Grant, LockBody, LockTarget, RequestBody, ShardResponse, TimestampBody,
+};
 use crate::knob;
 use crate::shard::topology::Topology;
 use crate::step::event::Event;
@@ -244,9 +246,10 @@ impl Replica {
     pub(super) async fn begin_and_get(
         &self,
         read: &GetBody,
+        target: Option<LockTarget>,
         catalog_version: u64,
     ) -> Result<ShardResponse, ReplicaError> {
-        self.enter().await?;
+        let term = self.enter().await?;
         let body = RequestBody::Timestamp(TimestampBody {
             count: 1,
             at_least: Timestamp::ZERO,
@@ -260,8 +263,16 @@ impl Replica {
             return Ok(ShardResponse::Begun(grant, None));
         }
         // After an error the statement sends the read by itself, and can wait for locks.
-        let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
-        let has_lost = self.has_lost_writes(read.txn);
+        let txn = read.txn;
+        let read = GetBody { at: grant.first, ..read.clone() };
+        let response = match target {
+            None => self.get(&read).await,
+            Some(target) => {
+                let body = LockBody { read, target, held: Vec::new() };
+                self.lock_in_order(term, &body).await.map(ShardResponse::Locks)
+            }
+        };
+        let has_lost = self.has_lost_writes(txn);
         Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 

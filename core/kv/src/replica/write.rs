@@ -28,7 +28,7 @@ use super::spill::Marker;
 use crate::knob;
 use crate::mvcc::load;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
-use crate::mvcc::version::{self, VersionHeader};
+use crate::mvcc::version::{self, Succession, VersionHeader};
 use crate::step::event::Event;
 use crate::storage::port::Family;
 use crate::storage::provisional::{BatchReader, OWN_VERSION};
@@ -38,11 +38,12 @@ use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 
-fn version_write(write: &ShardWrite) -> VersionWrite {
-    let ShardWrite { index_ref, hash, ref key, ref row, is_moved, .. } = *write;
+/// Returns the version of a write. A key without versions has no row that the write could replace.
+fn version_write(write: &ShardWrite, has_versions: bool) -> VersionWrite {
+    let ShardWrite { index_ref, hash, ref key, ref row, ref succession, .. } = *write;
     let header = VersionHeader { tombstone: row.is_none(), schema: index_ref.version, hash };
-    let value = version::encode(header, row.as_deref().unwrap_or_default());
-    let value = if is_moved { version::mark_moved(&value) } else { value };
+    let succession = if has_versions { succession } else { &Succession::Same };
+    let value = version::encode_after(succession, header, row.as_deref().unwrap_or_default());
     VersionWrite { index: index_ref.index != IndexId(0), key: key.clone(), value }
 }
 
@@ -60,8 +61,12 @@ pub(super) fn check_sizes(body: &CommitBody) -> Result<(), ReplicaError> {
     }
 }
 
-pub(super) fn written(writes: &[ShardWrite]) -> Vec<VersionWrite> {
-    writes.iter().map(version_write).collect()
+/// Returns the versions of writes. `newest` begins with the newest version of each of their keys, unless it is not required.
+pub(super) fn written(writes: &[ShardWrite], newest: &[NewestVersion]) -> Vec<VersionWrite> {
+    let version = |(write, newest): (&ShardWrite, &NewestVersion)| {
+        version_write(write, newest.at.is_some() || write.expect == Expect::Any)
+    };
+    writes.iter().zip(newest).map(version).collect()
 }
 
 /// Whether a commit's write has no requirement for the state of its key.
@@ -146,7 +151,7 @@ impl Replica {
             if let Some(outcome) = self.check_conflicts(body, &newest)? {
                 return self.refuse(term, body, outcome).await;
             }
-            return self.propose_commit(term, body, latch).await;
+            return self.propose_commit(term, body, &newest, latch).await;
         }
     }
 
@@ -154,6 +159,7 @@ impl Replica {
         &self,
         term: u64,
         body: &CommitBody,
+        newest: &[NewestVersion],
         latch: LatchGuard,
     ) -> Result<ShardResponse, ReplicaError> {
         self.leader.borrow_mut().commits.add(body.writes.iter().map(|write| write.hash));
@@ -163,7 +169,7 @@ impl Replica {
         let txn = body.txn.id;
         let at = body.at;
         let client = body.client;
-        let writes = written(&body.writes);
+        let writes = written(&body.writes, newest);
         if body.participants.is_empty() {
             self.leader.borrow_mut().tscache.reservations.release(txn);
             let part = Part::Commit { txn, at, writes, client };

@@ -10,18 +10,22 @@ use futures_util::future::try_join;
 
 use super::error::TxnError;
 use super::transaction::{Transaction, unexpected};
-use super::types::Isolation;
-use crate::mvcc::version::is_moved;
-use crate::replica::request::{GetBody, Grant, LockMode, RequestBody, ShardResponse, Wait};
+use super::types::{Isolation, RowLockMode};
+use crate::replica::request::{
+    GetBody, Grant, LockAnswer, LockBody, LockMode, LockTarget, RequestBody, ShardResponse, Wait,
+};
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
 
+/// The mode of a read, and the target of its lock.
+type RequestedLock = (LockMode, Option<LockTarget>);
+
 /// The timestamp of a statement that has not begun yet, and the response to its first read.
 pub(super) struct ReadAhead {
     at: Timestamp,
-    read: Option<(Key, LockMode, Box<ShardResponse>)>,
+    read: Option<(Key, RequestedLock, Box<ShardResponse>)>,
     /// Whether the statement has taken the timestamp.
     has_begun: bool,
 }
@@ -65,15 +69,22 @@ impl Transaction {
         let at = Timestamp::ZERO;
         let last_batch = Timestamp::MAX;
         let read = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
-        let answer = match has_one_leader {
-            true => self.begin_and_get(shard, read, catalog_version).await,
-            false => self.lock_beside_timestamp(shard, read).await,
+        // A row that the transaction has locked stays locked, whatever has become of it.
+        let is_held = self.held_mode(&key) != LockMode::None;
+        let target =
+            if is_held { LockTarget::Key } else { self.first_target(RowLockMode::to_write(lock)) };
+        let target = (lock != LockMode::None).then_some(target);
+        let answer = match target {
+            Some(target) if !has_one_leader => {
+                self.lock_beside_timestamp(shard, read, target).await
+            }
+            _ => self.begin_and_get(shard, read, target, catalog_version).await,
         };
         let (grant, response) = match answer {
             Err(TxnError::Retired) => return Ok(()), // the statement routes its read itself
             answer => answer?,
         };
-        self.begin_ahead(grant, response.map(|response| (key, lock, response)));
+        self.begin_ahead(grant, response.map(|response| (key, (lock, target), response)));
         Ok(())
     }
 
@@ -82,10 +93,15 @@ impl Transaction {
         &self,
         shard: ShardId,
         read: GetBody,
+        target: Option<LockTarget>,
         catalog_version: u64,
     ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
         let asked = self.source.router.clock().now().mono;
-        match self.source.ask(shard, RequestBody::BeginAndGet { read, catalog_version }).await? {
+        match self
+            .source
+            .ask(shard, RequestBody::BeginAndGet { read, target, catalog_version })
+            .await?
+        {
             ShardResponse::Begun(grant, response) => {
                 Ok((self.source.oracle.noted(grant, asked), response))
             }
@@ -98,21 +114,20 @@ impl Transaction {
         &self,
         shard: ShardId,
         read: GetBody,
+        target: LockTarget,
     ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
         crate::mark!(LockedBeside, shard);
-        let read = RequestBody::Get(GetBody { at: self.read_timestamp(), ..read });
+        let read = GetBody { at: self.read_timestamp(), ..read };
+        let read = RequestBody::Lock(LockBody { read, target, held: Vec::new() });
         // After an error the statement sends the read by itself, and can wait for the lock.
         let lock = async { Ok(self.source.ask(shard, read).await.ok()) };
         let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline());
         let (grant, response) = try_join(grant, lock).await?;
         let is_usable = |response: &ShardResponse| {
-            let ShardResponse::Versions { versions, .. } = response else { return false };
-            // The flag of a moved row depends on the timestamp of the request.
+            // Any other answer depends on the timestamp of the request.
+            let ShardResponse::Locks(answers) = response else { return false };
             grant.catalog_version == self.catalog_version()
-                && versions
-                    .iter()
-                    .flatten()
-                    .all(|version| version.at <= grant.first && !is_moved(&version.value))
+                && matches!(&answers[..], [LockAnswer::Locked(Some(version), _)] if version.at <= grant.first)
         };
         Ok((grant, response.filter(is_usable).map(Box::new)))
     }
@@ -146,7 +161,7 @@ impl Transaction {
     }
 
     /// Moves to the granted timestamp before `begin_statement` is called. Keeps the key, mode and response for `take_read_ahead`.
-    fn begin_ahead(&self, grant: Grant, read: Option<(Key, LockMode, Box<ShardResponse>)>) {
+    fn begin_ahead(&self, grant: Grant, read: Option<(Key, RequestedLock, Box<ShardResponse>)>) {
         let at = self.begin_at(grant);
         self.state.borrow_mut().ahead = Some(Box::new(ReadAhead { at, read, has_begun: false }));
     }
@@ -167,7 +182,7 @@ impl Transaction {
     pub(super) fn take_read_ahead(
         &self,
         keys: &[Key],
-        lock: LockMode,
+        lock: RequestedLock,
         at: Timestamp,
     ) -> Option<ShardResponse> {
         let ahead = self.state.borrow_mut().ahead.take()?;

@@ -11,7 +11,7 @@ use super::transaction::{Transaction, unexpected};
 use super::types::Found;
 use super::types::{CommandNumber, LockWait, ScanRequest};
 use crate::mvcc::version::{self, VersionHeader};
-use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse, Wait};
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
 use crate::storage::packed::{PackedPairs, Packer};
 use shardforge_base::codec::CodecError;
 use shardforge_base::id::ShardId;
@@ -162,7 +162,7 @@ impl Transaction {
             reverse: false,
             rows_max: rows_max.div_ceil(shards.len()) as u32,
             lock: LockMode::None,
-            wait: Wait::No,
+            only_reads: true,
         };
         let ask = async |(shard, shard_hashes)| {
             Ok((

@@ -15,10 +15,11 @@ use super::command::Commands;
 use super::error::TxnError;
 use super::types::{CommandNumber, Found, RowWrite, WriteKind};
 use crate::knob;
+use crate::mvcc::version::Succession;
 use crate::replica::request::{Expect, ShardWrite};
 use crate::replica::spill::MARKERS;
 use crate::shard::map::ShardMap;
-use shardforge_base::id::{ShardId, TableId};
+use shardforge_base::id::{IndexId, ShardId, TableId};
 use shardforge_base::key::HashRange;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -37,13 +38,26 @@ const WRITE_BYTES: usize = 96;
 /// Estimated size of an entry of the undo log in bytes.
 const ENTRY_BYTES: usize = 48;
 
+/// The stored row of which a write is a version.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Origin {
+    /// That of its own key.
+    Stored,
+    /// That of another key.
+    Moved(Box<Key>),
+    /// None, because the transaction has inserted the row.
+    New,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Buffered {
     pub(super) index_ref: IndexRef,
     pub(super) hash: u16,
     pub(super) row: Option<Bytes>,
-    /// Whether a row of this key has got another key.
-    pub(super) is_moved: bool,
+    /// Which row this is, or which one was deleted.
+    pub(super) origin: Origin,
+    /// Whether the stored row of this key has left the table.
+    pub(super) has_left: bool,
     pub(super) expect: Expect,
     pub(super) tag: u32,
     pub(super) command: CommandNumber,
@@ -72,6 +86,8 @@ pub(super) struct Buffer {
     pub(super) commands: Commands,
     /// The size of all that the last spill has left.
     bytes_after_spill: usize,
+    /// The new key and the origin of the row that the last write has moved. Its insert is the next write.
+    arriving: Option<Box<(Key, Origin)>>,
 }
 
 /// Writes of a transaction in one shard, and their tags. The first write requires a state of its key, if one does.
@@ -87,7 +103,8 @@ impl Share {
     pub(super) fn of_marker(shard: ShardId, key: Key) -> Self {
         let index_ref = MARKERS;
         let expect = Expect::Any;
-        let write = ShardWrite { index_ref, hash: 0, key, row: None, is_moved: false, expect };
+        let write =
+            ShardWrite { index_ref, hash: 0, key, row: None, succession: Succession::Same, expect };
         Self { shard, writes: vec![write], tags: vec![0] }
     }
 
@@ -136,11 +153,11 @@ impl Buffer {
     /// [`TxnError::Duplicate`] if the transaction has inserted the key itself, and [`TxnError::TooLarge`].
     pub(super) fn put(&mut self, write: RowWrite, checked: Option<Expect>) -> Result<(), TxnError> {
         let RowWrite { index_ref, hash, key, kind, seen, tag } = write;
-        let is_move = matches!(kind, WriteKind::Move);
+        let (origin, has_left) = self.origin_after(&key, &kind);
         let (row, insert) = match kind {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) => (Some(row), true),
             WriteKind::Put(row) => (Some(row), false),
-            WriteKind::Delete | WriteKind::Move | WriteKind::Free => (None, false),
+            WriteKind::Delete | WriteKind::Move(_) | WriteKind::Free => (None, false),
         };
         if !self.replaced.is_empty() {
             self.drop_unneeded(&key);
@@ -160,10 +177,11 @@ impl Buffer {
         };
         let command = self.commands.current();
         let replaced = known.map(|known| known.command);
-        let is_moved = is_move || known.is_some_and(|known| known.is_moved);
+        let origin = origin.or_else(|| Some(known?.origin.clone())).unwrap_or(Origin::Stored);
+        let has_left = has_left || known.is_some_and(|known| known.has_left);
         // A fence must also refuse the earlier write, whose descriptor may have lacked an index.
         let index_ref = known.map_or(index_ref, |known| known.index_ref);
-        let new = Buffered { index_ref, hash, row, is_moved, expect, tag, command };
+        let new = Buffered { index_ref, hash, row, origin, has_left, expect, tag, command };
 
         // Check the limits before the write is added. A replaced write stays if a command or savepoint needs it.
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
@@ -186,6 +204,30 @@ impl Buffer {
         (self.bytes, self.replaced_bytes) = (bytes, replaced_bytes);
         self.writes.insert(key, new);
         Ok(())
+    }
+
+    /// Returns the origin of an insert, and whether the write takes the stored row out of its table.
+    #[inline]
+    fn origin_after(&mut self, key: &Key, kind: &WriteKind) -> (Option<Origin>, bool) {
+        match kind {
+            WriteKind::Insert(_) | WriteKind::InsertLocked(_) => {
+                let arriving = self.arriving.take().filter(|arriving| arriving.0 == *key);
+                (Some(arriving.map_or(Origin::New, |arriving| arriving.1)), false)
+            }
+            WriteKind::Move(to) => {
+                let origin =
+                    self.writes.get(key).map_or(Origin::Stored, |known| known.origin.clone());
+                let has_left = origin == Origin::Stored && to.0.is_empty();
+                let origin = match origin {
+                    Origin::Stored => Origin::Moved(Box::new(key.clone())),
+                    Origin::Moved(first) if *first == *to => Origin::Stored,
+                    Origin::Moved(_) | Origin::New => origin,
+                };
+                self.arriving = Some(Box::new((to.clone(), origin)));
+                (None, has_left)
+            }
+            WriteKind::Put(_) | WriteKind::Delete | WriteKind::Free => (None, false),
+        }
     }
 
     /// Returns the inserts whose keys are not checked yet, without their rows.
@@ -245,9 +287,19 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
     // The last share of each shard, and its size.
     // Each item is a shard, a position in `shares` and a number of bytes. The position is `usize::MAX` until there is a share.
     let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
+    let successors = successors_in(all);
     for (key, write) in all {
         let size = cost(key, write);
-        let Buffered { index_ref, hash, row, is_moved, expect, tag, .. } = write.clone();
+        let Buffered { index_ref, hash, expect, tag, .. } = *write;
+        let row = write.row.clone();
+        let succession = match successors.get(key) {
+            Some(to) => Succession::Moved(Box::new(Key::clone(to))),
+            None if write.has_left => Succession::Moved(Box::default()),
+            None if write.origin == Origin::Stored || index_ref.index != IndexId(0) => {
+                Succession::Same
+            }
+            None => Succession::Replaced,
+        };
         let shard = map.route_row(index_ref, hash);
         let last = match open.iter().position(|(other, ..)| *other == shard) {
             Some(last) => last,
@@ -266,7 +318,14 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
         }
         *bytes += size;
         let share = &mut shares[*at];
-        share.writes.push(ShardWrite { index_ref, hash, key: key.clone(), row, is_moved, expect });
+        share.writes.push(ShardWrite {
+            index_ref,
+            hash,
+            key: key.clone(),
+            row,
+            succession,
+            expect,
+        });
         share.tags.push(tag);
     }
     for share in &mut shares {
@@ -276,6 +335,17 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
         share.tags.swap(0, first.unwrap_or(0));
     }
     shares
+}
+
+/// Returns the new key of each stored row that has moved, by its old one.
+fn successors_in(all: &BTreeMap<Key, Buffered>) -> BTreeMap<&Key, &Key> {
+    let mut successors = BTreeMap::new();
+    for (key, write) in all {
+        if let (Origin::Moved(from), Some(_)) = (&write.origin, &write.row) {
+            successors.insert(&**from, key);
+        }
+    }
+    successors
 }
 
 /// Returns the estimated size of a write in bytes.

@@ -495,7 +495,7 @@ impl Transaction {
     /// Fails if a row of a user table has changed although this transaction has locked it against writers. That lock was lost.
     async fn confirm_row_locks(&self) -> Result<(), TxnError> {
         let is_row = |_: &State, _: &Key, locked: &Locked| {
-            locked.excludes_writers
+            locked.excludes_writers()
                 && !matches!(locked.purpose, Purpose::Referenced(..))
                 && !locked.index_ref.is_system()
         };

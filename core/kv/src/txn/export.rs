@@ -132,7 +132,7 @@ impl Transaction {
         let shards = self.successors([&shard]);
         let lock = LockMode::None;
         let rows_max = (1_024 / shards.len() as u32).max(16);
-        let body = |wait| {
+        let body = |_| {
             RequestBody::Scan(ScanBody {
                 last_batch: Timestamp::MAX,
                 txn,
@@ -142,7 +142,7 @@ impl Transaction {
                 reverse: false,
                 rows_max,
                 lock,
-                wait,
+                only_reads: true,
             })
         };
         self.merged_rows(shard, body).await

@@ -165,7 +165,7 @@ impl Transaction {
             hash,
             key,
             row,
-            is_moved: false,
+            succession: Default::default(),
             expect: Expect::Any,
         });
         // A tag identifies a write in an error. This write has no expectation, so it causes none.

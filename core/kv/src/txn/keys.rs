@@ -128,12 +128,6 @@ impl Transaction {
         2 < self.source.router.cache().map().shards().len()
     }
 
-    /// Whether another transaction has given the row of a key a new key. The key must have been locked just now, and its
-    /// row must have changed since it was read.
-    pub fn has_moved(&self, key: &Key) -> bool {
-        self.state.borrow().locked.get(key).is_some_and(|lock| lock.is_moved)
-    }
-
     /// Writes the rows that the transaction has written itself to `found`. Returns the other keys by shard.
     fn others_by_shard(
         &self,

@@ -15,7 +15,7 @@ use futures_util::future::try_join_all;
 use super::error::TxnError;
 use super::scan::{after, longer};
 use super::transaction::{State, Transaction};
-use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
+use super::types::{CommandNumber, Found, RowLockMode, ScanBatch, ScanRequest};
 use crate::knob;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::Span;
@@ -124,7 +124,9 @@ impl Transaction {
             let span = shard.unread.take()?;
             let wanted = (share << shard.doublings).min(rows_max);
             Some(async move {
-                let batch = self.scan_shard(shard.shard, request, span, wanted, command).await?;
+                let batch = self
+                    .scan_shard(shard.shard, request, span, wanted, RowLockMode::NONE, command)
+                    .await?;
                 shard.rows.extend(batch.rows);
                 shard.unread = batch.resume.filter(|rest| !rest.is_empty());
                 Ok::<_, TxnError>(())

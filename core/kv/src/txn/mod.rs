@@ -57,6 +57,7 @@ pub mod keys;
 mod merged_scan;
 pub mod notify;
 pub mod oracle;
+pub mod ordered_locks;
 pub mod ports;
 mod reads;
 mod references;

@@ -94,7 +94,10 @@ impl State {
                 return Err(TxnError::Serialization("a row changed after its lock was lost"));
             }
             lock.purpose = lock.purpose.max(old.purpose);
-            lock.excludes_writers |= old.excludes_writers;
+            if old.mode.covers(lock.mode) {
+                lock.mode = old.mode;
+            }
+            lock.only_reads &= old.only_reads;
         }
         let savepoints = &mut self.savepoints;
         savepoints.note_token(lock.shard, lock.token);

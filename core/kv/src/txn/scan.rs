@@ -6,8 +6,7 @@ use super::error::TxnError;
 use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::{Locked, Transaction, unexpected};
-use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
-use crate::knob;
+use super::types::{CommandNumber, Found, LockWait, RowLockMode, ScanBatch, ScanRequest};
 use shardforge_base::id::ShardId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -47,7 +46,7 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// [`TxnError`] if a shard cannot serve the scan, or a locked row conflicts with earlier reads.
+    /// [`TxnError`] if a shard cannot serve the scan.
     pub async fn scan(&self, request: ScanRequest) -> Result<ScanBatch, TxnError> {
         self.scan_as_of(request, CommandNumber::NEWEST).await
     }
@@ -62,14 +61,31 @@ impl Transaction {
         request: ScanRequest,
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
+        self.scan_and_lock(request, RowLockMode::NONE, command).await
+    }
+
+    /// As [`Self::scan_as_of`]. A scan of one shard also locks its first rows, up to one that is busy or has changed.
+    /// [`Self::holds_row`] shows which ones. A lock with KEY SHARE is not tried.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::scan`].
+    pub async fn scan_and_lock(
+        &self,
+        request: ScanRequest,
+        lock: RowLockMode,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
+        let lock = if lock.mode == LockMode::KeyShared { RowLockMode::NONE } else { lock };
         // Boxed, so that the futures of operators stay small.
-        Box::pin(rerouted(async || self.scan_shards(&request, command).await)).await
+        Box::pin(rerouted(async || self.scan_shards(&request, lock, command).await)).await
     }
 
     /// One attempt of `scan_as_of`: reads the stored rows, merges the buffered writes into them, and cuts the batch to its size.
     async fn scan_shards(
         &self,
         request: &ScanRequest,
+        lock: RowLockMode,
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
         self.timestamp().await?;
@@ -78,10 +94,14 @@ impl Transaction {
         }
         let rows_max = request.rows_max.clamp(1, limit::SCAN_ROWS_MAX);
         let shards = self.source.router.cache().map().route(request.index_ref, request.route);
-        let ScanBatch { rows, mut resume } = if 1 < shards.len() && request.lock == LockMode::None {
-            Box::pin(self.scan_merged(request, &shards, rows_max, command)).await?
-        } else {
-            self.scan_in_turn(request, &shards, rows_max, command).await?
+        let ScanBatch { rows, mut resume } = match shards[..] {
+            [shard] => {
+                let span = request.span.clone();
+                let batch = self.scan_shard(shard, request, span, rows_max, lock, command).await?;
+                self.note_scan(shard, request, batch.resume.as_ref(), batch.at);
+                ScanBatch { rows: batch.rows, resume: batch.resume }
+            }
+            _ => Box::pin(self.scan_merged(request, &shards, rows_max, command)).await?,
         };
         let covered = request.span.scanned(resume.as_ref(), request.reverse);
         let own_writes = self.state.borrow().buffer.within(&covered, command);
@@ -91,33 +111,6 @@ impl Transaction {
             resume = rows.last().map(|last| after(&request.span, &last.key, request.reverse));
         }
         Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
-    }
-
-    /// Reads the first stored rows of a span from one shard after the other. So transactions take their locks in the
-    /// same order.
-    async fn scan_in_turn(
-        &self,
-        request: &ScanRequest,
-        shards: &[ShardId],
-        rows_max: usize,
-        command: CommandNumber,
-    ) -> Result<ScanBatch, TxnError> {
-        let mut pieces = Vec::with_capacity(shards.len());
-        let mut resume = None;
-        for shard in shards {
-            let span = request.span.clone();
-            let batch = self.scan_shard(*shard, request, span, rows_max, command).await?;
-            self.note_scan(*shard, request, batch.resume.as_ref(), batch.at);
-            resume = longer(resume, batch.resume, request.reverse);
-            pieces.push(batch.rows);
-        }
-        let mut rows = merge(pieces, request.reverse);
-        if 1 < shards.len() {
-            // Drop rows beyond the end of the shortest piece. The next batch reads them again.
-            let covered = request.span.scanned(resume.as_ref(), request.reverse);
-            rows.retain(|row| covered.contains(row.key.as_ref()));
-        }
-        Ok(ScanBatch { rows, resume })
     }
 
     /// Adds the part of a scan's span before `rest` to the read set.
@@ -143,66 +136,53 @@ impl Transaction {
         request: &ScanRequest,
         span: Span,
         rows_max: usize,
+        lock: RowLockMode,
         command: CommandNumber,
     ) -> Result<ShardRows, TxnError> {
-        let ScanRequest { index_ref, reverse, lock, wait, .. } = *request;
-        for _ in 0..knob::statement_moves_max() {
-            let ReadPoint { at, last_batch } = self.read_point(command).await?;
-            let txn = self.as_ref();
-            let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);
-            let body = |wait| {
-                let span = span.clone();
-                RequestBody::Scan(ScanBody {
-                    txn,
-                    index_ref,
-                    span,
-                    at,
-                    last_batch,
-                    reverse,
-                    rows_max,
-                    lock,
-                    wait,
-                })
-            };
-            // If the shard has met a newer version, advance the read timestamp and scan again.
-            let (stored, tokens, resume) = match self.ask_waiting(shard, lock, wait, body).await? {
+        let ScanRequest { index_ref, reverse, .. } = *request;
+        let ReadPoint { at, last_batch } = self.read_point(command).await?;
+        let txn = self.as_ref();
+        let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);
+        let RowLockMode { mode: lock, only_reads } = lock;
+        let body = |_| {
+            let span = span.clone();
+            RequestBody::Scan(ScanBody {
+                txn,
+                index_ref,
+                span,
+                at,
+                last_batch,
+                reverse,
+                rows_max,
+                lock,
+                only_reads,
+            })
+        };
+        let (stored, tokens, resume) =
+            match self.ask_waiting(shard, lock, LockWait::No, body).await? {
                 ShardResponse::Rows { rows, tokens, resume } => (rows, tokens, resume),
-                ShardResponse::Newer(newer) => {
-                    self.advance_past(index_ref, newer, command).await?;
-                    continue;
-                }
                 other => return Err(unexpected(&other)),
             };
-            // Record the locks, also those of deleted rows, and return the live rows.
-            let mut state = self.state.borrow_mut();
-            let mut rows = Vec::with_capacity(stored.len());
-            for (number, (key, version)) in stored.into_iter().enumerate() {
-                let seen = Some(version.at);
-                if let Some(token) = tokens.get(number).copied() {
-                    state
-                        .note_lock(key.clone(), Locked::new(shard, index_ref, lock, token, seen))?;
-                }
-                if let Some(row) = live_row(version)? {
-                    rows.push(Found { key, row, version: seen });
-                }
-            }
-            if state.hides(index_ref, command) {
-                rows.retain(Found::is_own);
-            }
-            return Ok(ShardRows { rows, resume, at });
-        }
-        Err(TxnError::Serialization("rows kept changing during a locking scan"))
-    }
-}
 
-/// Merges the rows of several shards, each in scan order. No key is in two shards.
-fn merge(mut pieces: Vec<Vec<Found>>, reverse: bool) -> Vec<Found> {
-    if pieces.len() == 1 {
-        return pieces.pop().unwrap_or_default();
+        // Record the locks, and return the live rows.
+        let mut state = self.state.borrow_mut();
+        let mut rows = Vec::with_capacity(stored.len());
+        for (number, (key, version)) in stored.into_iter().enumerate() {
+            let seen = Some(version.at);
+            if let Some(token) = tokens.get(number).copied() {
+                let locked =
+                    Locked { only_reads, ..Locked::new(shard, index_ref, lock, token, seen) };
+                state.note_lock(key.clone(), locked)?;
+            }
+            if let Some(row) = live_row(version)? {
+                rows.push(Found { key, row, version: seen });
+            }
+        }
+        if state.hides(index_ref, command) {
+            rows.retain(Found::is_own);
+        }
+        Ok(ShardRows { rows, resume, at })
     }
-    let mut all: Vec<Found> = pieces.into_iter().flatten().collect();
-    all.sort_by(|a, b| if reverse { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
-    all
 }
 
 #[cfg(test)]

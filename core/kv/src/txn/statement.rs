@@ -120,7 +120,7 @@ impl Transaction {
         Box::pin(rerouted(async || self.get_from_shards(&request, command).await)).await
     }
 
-    /// Reads one key as of a command. Does not wait if its row is cached and its lock is free.
+    /// Reads one key as of a command. Does not wait if its row is cached.
     ///
     /// # Errors
     ///
@@ -130,18 +130,14 @@ impl Transaction {
         index_ref: IndexRef,
         route: Route,
         key: &Key,
-        lock: LockMode,
-        wait: LockWait,
         command: CommandNumber,
     ) -> Result<Option<Found>, TxnError> {
-        let found = match lock {
-            LockMode::None => self.try_get(index_ref, route, key, command).map(Ok),
-            _ => self.try_lock(index_ref, route, key, lock, command), // a lock of any strength
-        };
-        if let Some(found) = found {
-            return found;
+        if let Some(found) = self.try_get(index_ref, route, key, command) {
+            return Ok(found);
         }
-        let request = GetRequest { index_ref, route, keys: vec![key.clone()], lock, wait };
+        let keys = vec![key.clone()];
+        let request =
+            GetRequest { index_ref, route, keys, lock: LockMode::None, wait: LockWait::No };
         Ok(self.get_as_of(request, command).await?.pop().flatten())
     }
 
@@ -328,7 +324,7 @@ impl Transaction {
     /// Returns the shard and the timestamps for a read of one key. Returns `None` if the transaction has written the
     /// key itself or has no timestamp yet.
     /// Also returns `None` if the route is no single hash, the transaction is not active, or the table is newer than the snapshot.
-    fn target_now(
+    pub(super) fn target_now(
         &self,
         index_ref: IndexRef,
         route: Route,
@@ -471,7 +467,7 @@ impl Transaction {
             let keys = keys.to_vec();
             RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
         };
-        let response = match self.take_read_ahead(keys, lock, at) {
+        let response = match self.take_read_ahead(keys, (lock, None), at) {
             Some(response) => response,
             None => self.ask_waiting(shard, lock, wait, body).await?,
         };
@@ -486,9 +482,7 @@ impl Transaction {
         let mut state = self.state.borrow_mut();
         for ((key, version), token) in keys.iter().zip(&versions).zip(tokens) {
             let seen = version.as_ref().map(|version| version.at);
-            let is_moved = version.as_ref().is_some_and(|found| version::is_moved(&found.value));
-            let lock = Locked { is_moved, ..Locked::new(shard, index_ref, lock, token, seen) };
-            state.note_lock(key.clone(), lock)?;
+            state.note_lock(key.clone(), Locked::new(shard, index_ref, lock, token, seen))?;
         }
         Ok(versions)
     }

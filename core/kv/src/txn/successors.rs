@@ -49,6 +49,7 @@ fn part_for(body: &RequestBody, hashes: HashRange) -> Option<RequestBody> {
         | RequestBody::OldestPrepared
         | RequestBody::Release { .. }
         | RequestBody::ReleaseSince { .. }
+        | RequestBody::Unlock { .. }
         | RequestBody::Keep { .. }
         | RequestBody::Blockers { .. }
         | RequestBody::PlaceFence(_)

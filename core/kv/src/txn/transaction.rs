@@ -75,10 +75,10 @@ pub(super) struct Locked {
     pub(super) purpose: Purpose,
     /// The timestamp up to which `seen` was the newest version when the key was locked.
     pub(super) valid_to: Timestamp,
-    /// Whether the row that the transaction's timestamp shows may have got another key.
-    pub(super) is_moved: bool,
-    /// Whether the mode excludes all writers.
-    pub(super) excludes_writers: bool,
+    /// The strongest mode that was granted.
+    pub(super) mode: LockMode,
+    /// Whether only queries have asked for the lock.
+    pub(super) only_reads: bool,
 }
 
 impl Locked {
@@ -91,14 +91,18 @@ impl Locked {
     ) -> Self {
         let purpose = Purpose::Row;
         let valid_to = Timestamp::ZERO;
-        let excludes_writers = !mode.is_compatible(LockMode::NoKeyExclusive);
-        Self { shard, index_ref, token, seen, purpose, valid_to, is_moved: false, excludes_writers }
+        Self { shard, index_ref, token, seen, purpose, valid_to, mode, only_reads: false }
+    }
+
+    /// Whether the mode excludes all writers.
+    pub(super) fn excludes_writers(&self) -> bool {
+        !self.mode.is_compatible(LockMode::NoKeyExclusive)
     }
 
     /// Whether another transaction has written the row between this lock and a later one of the same key.
     pub(super) fn was_lost_before(&self, later: &Self) -> bool {
         let is_row = |lock: &Self| lock.seen.is_some_and(|seen| seen != OWN_VERSION);
-        self.excludes_writers && is_row(self) && is_row(later) && self.seen < later.seen
+        self.excludes_writers() && is_row(self) && is_row(later) && self.seen < later.seen
     }
 
     /// Returns the lock in the form in which its shard checks it.

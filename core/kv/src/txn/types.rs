@@ -45,6 +45,25 @@ pub struct Locking {
     pub wait: LockWait,
 }
 
+/// How a statement locks the rows of its snapshot.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct RowLockMode {
+    /// The mode of the locks.
+    pub mode: LockMode,
+    /// Whether the statement is a query, which does not write the rows.
+    pub only_reads: bool,
+}
+
+impl RowLockMode {
+    /// No lock.
+    pub const NONE: Self = Self::to_write(LockMode::None);
+
+    /// Returns the lock of a statement that writes the rows.
+    pub const fn to_write(mode: LockMode) -> Self {
+        Self { mode, only_reads: false }
+    }
+}
+
 /// What to do if another transaction holds a lock.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LockWait {
@@ -170,8 +189,8 @@ pub enum WriteKind {
     Put(Bytes),
     /// Deletes the row.
     Delete,
-    /// Deletes a row that gets another key.
-    Move,
+    /// Deletes a row that gets this key. The next write must insert it. An empty key means that the row leaves the table.
+    Move(Key),
     /// Deletes an entry of a unique index. Its key is locked first, so that inserts of it wait for the transaction.
     Free,
 }
@@ -179,7 +198,7 @@ pub enum WriteKind {
 impl WriteKind {
     /// Whether the key has no row afterwards.
     pub(super) fn is_delete(&self) -> bool {
-        matches!(self, Self::Delete | Self::Move | Self::Free)
+        matches!(self, Self::Delete | Self::Move(_) | Self::Free)
     }
 }
 

@@ -144,7 +144,7 @@ impl Transaction {
     /// [`LOCK_TAKEN`] if another transaction has the lock of a row that this one has locked and written.
     pub(super) async fn renew_locks(&self, share: &Share) -> Result<(), TxnError> {
         let was_locked = |write: &&ShardWrite| {
-            self.state.borrow().locked.get(&write.key).is_some_and(|lock| lock.excludes_writers)
+            self.state.borrow().locked.get(&write.key).is_some_and(|lock| lock.excludes_writers())
         };
         let writes = Vec::from_iter(share.writes.iter().filter(was_locked).cloned());
         let router = &self.source.router;

@@ -263,7 +263,7 @@ impl Transaction {
                 WriteKind::Insert(_)
                 | WriteKind::Put(_)
                 | WriteKind::Delete
-                | WriteKind::Move
+                | WriteKind::Move(_)
                 | WriteKind::Free => checked.remove(&write.key),
             };
             self.state.borrow_mut().buffer.put(write, expect)?;

@@ -116,12 +116,12 @@ impl Binder<'_> {
             plan = LogicalPlan::Distinct { input: Box::new(plan), on: self.row_keys(&fields)? };
         }
         plan = sorted(plan, &order, on, query)?;
+        if !locked.is_empty() {
+            plan = LogicalPlan::Lock { input: Box::new(plan), tables: locked };
+        }
         // LIMIT counts the rows of sets. The rows that OFFSET skips or WITH TIES compares are computed.
         if postponed.has_sets || query.offset.is_some() || query.with_ties {
             plan = self.complete(plan, std::mem::take(&mut postponed))?;
-        }
-        if !locked.is_empty() {
-            plan = LogicalPlan::Lock { input: Box::new(plan), tables: locked };
         }
         let plan = self.limit(plan, query, &order)?;
         Ok(BoundQuery { plan: self.complete(plan, postponed)?.trimmed(width), fields })

@@ -436,6 +436,20 @@ impl TableDescriptor {
         self.indexes.first().filter(|index| index.primary)
     }
 
+    /// Returns the ordinals of the columns to which a foreign key could refer. A column may occur several times.
+    pub fn referable_columns(&self) -> impl Iterator<Item = usize> {
+        let is_key = |index: &&IndexDescriptor| {
+            index.is_key()
+                && index.options.predicate.is_none()
+                && index.options.expressions.is_empty()
+        };
+        self.indexes
+            .iter()
+            .filter(is_key)
+            .flat_map(|index| &index.columns)
+            .map(|key| usize::from(key.column))
+    }
+
     /// Returns the ordinal of a column, or `None` if there is no column with this name.
     pub fn ordinal(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)

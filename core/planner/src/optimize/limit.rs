@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::estimate::{FIRST_ROWS, estimate, group_count};
 use super::lower::{Lowering, fold, fold_keys};
 use super::order::{self, Wanted};
-use super::{conjuncts, lock, parameters};
+use super::{conjuncts, parameters};
 use crate::plan::{Access, JoinType, LogicalPlan, PhysicalPlan, SortKey};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
@@ -88,12 +88,9 @@ impl Lowering<'_> {
                 PhysicalPlan::TopK { input: Rc::new(input), keys, limit, offset }
             }
             // The locks may skip some of the first rows, so a sort keeps all.
-            (LogicalPlan::Lock { input, tables }, limit) => lock::rows(
-                unordered.lower(*input, Vec::new(), lock::needed(needed, &tables)),
-                tables,
-                limit,
-                offset,
-            ),
+            (LogicalPlan::Lock { input, tables }, limit) => {
+                unordered.locked(*input, tables, Vec::new(), [limit, offset], needed)
+            }
             // `OFFSET 0` without a limit needs no operator.
             (input, None) if matches!(&offset, Some(Expr::Const(count, _)) if count.as_i64() == Some(0)) => {
                 self.lower(input, Vec::new(), needed)
@@ -244,8 +241,7 @@ fn limit_scan(plan: &mut PhysicalPlan, limit: &Expr, offset: &mut Option<Expr>, 
         PhysicalPlan::Scan(scan) if scan.limit.is_none() => {
             let scan = Rc::make_mut(scan);
             let is_range = matches!(scan.access, Access::Range(_));
-            scan.drops_offset =
-                may_drop && is_range && scan.filter.is_none() && scan.lock.is_none();
+            scan.drops_offset = may_drop && is_range && scan.filter.is_none();
             (scan.limit, scan.offset) = (
                 Some(limit.clone()),
                 if scan.drops_offset { offset.take() } else { offset.clone() },

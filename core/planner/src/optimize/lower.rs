@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::estimate::UNKNOWN_ROWS;
 use super::join_order::reordered;
 use super::order::{self, Wanted};
-use super::{Planning, conjuncts, decorrelate, ends, initial, lock, outer_join};
+use super::{Planning, conjuncts, decorrelate, ends, initial, outer_join};
 use crate::bind::SLOT_BASE;
 use crate::plan::{
     LogicalPlan, PhysicalPlan, ScanSource, SetCall, SortKey, Subquery, SubqueryKind, WindowCall,
@@ -45,8 +45,14 @@ pub(super) struct LoweringState {
     pub(super) address_slots: RefCell<BTreeSet<usize>>,
     /// The expected rows of the common table expressions that are lowered.
     pub(super) cte_rows: RefCell<Vec<f64>>,
+    /// The numbers of the subqueries that belong to no operator.
+    pub(super) detached: BTreeSet<usize>,
+    /// The number of the statement's common table expressions.
+    pub(super) cte_count: usize,
+    /// Further ones, for the subqueries whose rows a recheck shares.
+    pub(super) added_ctes: RefCell<Vec<PhysicalPlan>>,
     /// The number of copies that are being lowered, each within the other.
-    trials: Cell<usize>,
+    pub(super) trials: Cell<usize>,
 }
 
 impl<'a> Lowering<'a> {
@@ -166,8 +172,7 @@ impl<'a> Lowering<'a> {
                 plain.window(*input, partition, order, calls, conjuncts, needed)
             }
             LogicalPlan::Lock { input, tables } => {
-                let input = plain.lower(*input, conjuncts, lock::needed(needed, &tables));
-                lock::rows(input, tables, None, None)
+                plain.locked(*input, tables, conjuncts, [None, None], needed)
             }
             LogicalPlan::Values { rows, width } => {
                 let fold_row = |row: Vec<Expr>| row.into_iter().map(fold).collect();

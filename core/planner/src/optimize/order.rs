@@ -63,7 +63,6 @@ pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
             through(keys, exprs).is_some_and(|keys| is_given(input, &keys))
         }
         PhysicalPlan::Filter { input, .. }
-        | PhysicalPlan::Lock { input, .. }
         | PhysicalPlan::Limit { input, .. }
         | PhysicalPlan::Distinct { input, .. }
         | PhysicalPlan::Renew { input, .. }
@@ -83,6 +82,7 @@ pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
         PhysicalPlan::Values { .. }
         | PhysicalPlan::ViewScan { .. }
         | PhysicalPlan::CteScan { .. }
+        | PhysicalPlan::Lock { .. }
         | PhysicalPlan::Aggregate { .. }
         | PhysicalPlan::Append { .. }
         | PhysicalPlan::Recursive { .. }

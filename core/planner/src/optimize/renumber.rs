@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::bind::SLOT_BASE;
 use crate::plan::{
-    Aggregate, PhysicalPlan, SortKey, Subquery, SubqueryKind, TableScan, WindowCall,
+    Aggregate, PhysicalPlan, Recheck, SortKey, Subquery, SubqueryKind, TableScan, WindowCall,
 };
 use shardforge_value::expr::Expr;
 
@@ -110,7 +110,30 @@ impl Renumber {
         self.exprs(calls.iter_mut().flat_map(WindowCall::exprs_mut));
     }
 
-    /// Renumbers a plan.
+    /// Renumbers a recheck.
+    pub(super) fn recheck(&self, recheck: &mut Recheck) {
+        match recheck {
+            Recheck::Source { .. } => {}
+            Recheck::Filter(input, condition) => {
+                self.recheck(input);
+                self.expr(condition);
+            }
+            Recheck::Project(input, exprs) => {
+                self.recheck(input);
+                self.exprs(exprs);
+            }
+            Recheck::Apply(input, subqueries) => {
+                self.recheck(input);
+                self.subqueries(subqueries);
+            }
+            Recheck::Join { sides, on, .. } => {
+                sides.iter_mut().for_each(|(side, _)| self.recheck(side));
+                self.exprs(on);
+            }
+        }
+    }
+
+    /// Renumbers a plan. The rechecks in it have their final numbers already.
     pub(super) fn plan(&self, plan: &mut PhysicalPlan) {
         match plan {
             PhysicalPlan::Values { rows, .. } => self.exprs(rows.iter_mut().flatten()),

@@ -12,9 +12,8 @@ use super::lower::{Lowering, LoweringState, fold};
 use super::renumber::Renumber;
 use crate::bind::{self, BoundRoot, BoundStatement, Names};
 use crate::plan::{
-    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource,
-    LogicalPlan, MergePlan, ModifySource, Plan, PlanRoot, RowOutput, ScanSource, TableScan,
-    UpdatePlan,
+    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, LogicalPlan, MergePlan,
+    ModifySource, Plan, PlanRoot, RowOutput, ScanSource, TableScan, UpdatePlan,
 };
 use shardforge_base::border::PanicSite;
 use shardforge_base::budget;
@@ -63,7 +62,11 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     }
 
     // Lower the CTEs first, because their scans need the estimated rows.
-    let shared = &LoweringState::default();
+    let shared = &LoweringState {
+        detached: detached.iter().map(|subquery| subquery.number).collect(),
+        cte_count: ctes.len(),
+        ..LoweringState::default()
+    };
     let slots = &RefCell::new(slot_types);
     let lowering = Lowering { parameters: &parameters, slots, order: None, planning, shared };
     let note_rows = |cte: &_| shared.cte_rows.borrow_mut().push(estimate(cte).rows);
@@ -100,17 +103,14 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     if !slots.borrow().is_empty() {
         renumber(&mut plan, shared.deferred.take());
     }
+    plan.ctes.extend(shared.added_ctes.take());
     plan
 }
 
 fn lower_root(lowering: Lowering<'_>, root: BoundRoot) -> PlanRoot {
     match root {
-        BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
-            PlanRoot::Merge(MergePlan {
-                source: JoinSource { table, plan: lowering.whole(plan), first },
-                actions,
-                returning,
-            })
+        BoundRoot::Merge(join, actions, returning) => {
+            PlanRoot::Merge(MergePlan { source: lowering.joined_rows(join), actions, returning })
         }
         BoundRoot::Query(plan) => PlanRoot::Query(lowering.whole(plan)),
         BoundRoot::Insert { table, source, conflict, returning } => {
@@ -165,9 +165,7 @@ fn change(
             }
             ChangeSource::Scan(source)
         }
-        bind::BoundChange::Join(bind::BoundJoin { table, plan, first }) => {
-            ChangeSource::Join(JoinSource { table, plan: lowering.whole(plan), first })
-        }
+        bind::BoundChange::Join(join) => ChangeSource::Join(lowering.joined_rows(join)),
     }
 }
 

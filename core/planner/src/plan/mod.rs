@@ -9,6 +9,7 @@ mod logical;
 mod parts;
 mod physical;
 mod pruning;
+mod recheck;
 mod scan;
 mod statement;
 mod walk;
@@ -18,6 +19,7 @@ pub use counters::{ActualCosts, ActualRows, ActualScan};
 pub use logical::{LogicalPlan, ScanSource};
 pub use physical::{ColumnEstimate, Estimate, JoinMethod, PhysicalPlan};
 pub use pruning::PartitionScans;
+pub use recheck::Recheck;
 pub use scan::{Access, KeyRange, KeySearch, Lookup, RangeBound, ScanMethod, TableScan};
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,

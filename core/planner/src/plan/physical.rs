@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Aggregate, JoinType, RowLockTarget, SetCall, SortKey, Subquery, WindowCall};
 
-use super::{ActualRows, Lookup, TableScan};
+use super::{ActualRows, Lookup, Recheck, TableScan};
 use crate::catalog::statistics::TableStatistics;
 use shardforge_base::budget;
 use shardforge_value::datum::Datum;
@@ -171,6 +171,8 @@ pub enum PhysicalPlan {
         input: Rc<PhysicalPlan>,
         /// The tables whose rows are locked.
         tables: Vec<RowLockTarget>,
+        /// Computes a row again if one of its locked rows has changed.
+        recheck: Option<Rc<Recheck>>,
         /// The number of rows to return. Null means no limit.
         limit: Option<Expr>,
         /// The number of rows to skip first.

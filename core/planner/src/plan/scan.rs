@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use super::PartitionScans;
-use super::{ActualScan, Estimate, RowLock};
+use super::{ActualScan, Estimate};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_value::expr::Expr;
 
@@ -183,8 +183,6 @@ pub struct TableScan {
     pub drops_offset: bool,
     /// How many rows it probably has to read before a LIMIT above it is reached.
     pub first_rows: Option<usize>,
-    /// How to lock the rows that are found. Rows that the filter removes are locked, too.
-    pub lock: Option<RowLock>,
     /// Whether a column that identifies the row follows the table's columns: its version and key as `bytea`.
     pub row_ids: bool,
     /// The executor's codec for the table's rows and keys, cached by the first scan.
@@ -213,7 +211,6 @@ impl TableScan {
             offset: None,
             drops_offset: false,
             first_rows: None,
-            lock: None,
             row_ids: false,
             reader: OnceCell::new(),
             method: ScanMethod::Rows,

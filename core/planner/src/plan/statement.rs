@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{PhysicalPlan, Subquery, TableScan};
+use super::{PhysicalPlan, Recheck, Subquery, TableScan};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_base::auth::privilege::Rights;
 use shardforge_parser::ast::{LockStrength, LockWait, TriggerKind};
@@ -157,6 +157,8 @@ pub struct JoinSource {
     pub plan: PhysicalPlan,
     /// The position of the table's first column.
     pub first: usize,
+    /// Computes a row of the join again if the row of the table has changed.
+    pub recheck: Option<Rc<Recheck>>,
 }
 
 /// Selects the rows of one table that a statement changes.

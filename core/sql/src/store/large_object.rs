@@ -100,8 +100,7 @@ impl LargeObjectId {
         command: CommandNumber,
     ) -> Result<Option<LargeObject>, TxnError> {
         let route = Route::Hash(self.hash());
-        let found =
-            txn.get_one(OBJECTS, route, &self.key(), LockMode::None, LockWait::No, command).await?;
+        let found = txn.get_one(OBJECTS, route, &self.key(), command).await?;
         found.as_ref().map(LargeObject::decode).transpose()
     }
 

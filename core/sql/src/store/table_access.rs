@@ -247,9 +247,14 @@ impl TableAccess {
         })
     }
 
+    /// Returns the hash of the sharding columns in the key of a row.
+    pub fn hash_of_key(&self, key: &Key) -> Result<u16, SqlError> {
+        hash_of_route(self.route_of(key)?)
+    }
+
     /// Adds to each key of a row the hash of its sharding columns.
     pub fn routed(&self, keys: Vec<Key>) -> Result<Vec<RoutedKey>, SqlError> {
-        let routed = |key: Key| hash_of_route(self.route_of(&key)?).map(|hash| (key, hash));
+        let routed = |key: Key| self.hash_of_key(&key).map(|hash| (key, hash));
         keys.into_iter().map(routed).collect()
     }
 

@@ -94,7 +94,7 @@ pub(super) fn try_scan(
         reverse: read.reverse,
         rows_max: u32::MAX,
         lock: LockMode::None,
-        wait: Wait::No,
+        only_reads: true,
     });
     let response = ShardResponse::Rows { rows, tokens: Vec::new(), resume: resume.clone() };
     inspector.served(replica, inspector.arrived(replica), &request, &response);

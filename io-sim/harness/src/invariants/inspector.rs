@@ -14,8 +14,8 @@ use shardforge_core::raft::{ApplyAnswer, ApplyEntry, RaftMessage};
 use shardforge_core::replica::machine::Machine;
 use shardforge_core::replica::replica::Replica;
 use shardforge_core::replica::request::{
-    CommitOutcome, GetBody, LockMode, RequestBody as Request, ShardResponse as Response, SpillBody,
-    StaleRead,
+    CommitOutcome, GetBody, LockBody, LockMode, RequestBody as Request, ShardResponse as Response,
+    SpillBody, StaleRead,
 };
 use shardforge_core::shard::placement::{NodeReports, Policy};
 use shardforge_core::shard::topology::Topology;
@@ -193,8 +193,13 @@ fn check_read(
             Request::Get(body) | Request::Stale(StaleRead::Get(body)),
             Response::Versions { versions, .. },
         ) => model.check_get(origin, body, versions),
-        (Request::BeginAndGet { read, .. }, Response::Begun(grant, Some(response))) => {
-            let request = Request::Get(GetBody { at: grant.first, ..read.clone() });
+        (Request::Lock(body), Response::Locks(answers)) => model.check_locks(origin, body, answers),
+        (Request::BeginAndGet { read, target, .. }, Response::Begun(grant, Some(response))) => {
+            let read = GetBody { at: grant.first, ..read.clone() };
+            let request = match *target {
+                Some(target) => Request::Lock(LockBody { read, target, held: Vec::new() }),
+                None => Request::Get(read),
+            };
             check_read(model, origin, &request, response)
         }
         (

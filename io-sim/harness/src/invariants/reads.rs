@@ -4,10 +4,11 @@ use bytes::Bytes;
 use shardforge_core::base::id::{ShardId, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
-use shardforge_core::mvcc::version::is_tombstone;
+use shardforge_core::mvcc::version::{changes_identity, successor};
 use shardforge_core::replica::replica::Replica;
 use shardforge_core::replica::request::{
-    GetBody, LockMode, RefreshBody, RequestBody, ScanBody, StoredVersion,
+    GetBody, LockAnswer, LockBody, LockMode, LockTarget, RefreshBody, RequestBody, ScanBody,
+    StoredVersion,
 };
 use shardforge_core::replica::spill::{Marker, SpillPhase};
 use shardforge_core::storage::provisional::OWN_VERSION;
@@ -70,13 +71,11 @@ impl View<'_> {
             }
             let is_equal = match found {
                 None => omits_tombstones && !version.is_live() || self.shard.is_void(Some(version)),
-                // A locking read may add a flag to the first byte.
                 Some((at, value)) => {
                     at.is_none_or(|at| {
                         at == from
                             || at == version.at && (OWN_VERSION.next()..=self.at).contains(&from)
-                    }) && is_tombstone(value) != version.is_live()
-                        && value.get(1..) == version.value.get(1..)
+                    }) && *value == version.value[..]
                 }
             };
             if is_equal && is_certain {
@@ -98,6 +97,34 @@ impl View<'_> {
             wanted.is_none() && found.is_none(),
             ServedReads,
             "{reader} reads {} at {at} and finds {found:?}, not {wanted:?}",
+            shown(key)
+        );
+        Ok(())
+    }
+
+    /// Checks that a lock has followed the row of the snapshot, and no later row of its key.
+    fn check_identity(&self, key: &[u8], versions: &[Written], answer: &LockAnswer) -> Verdict {
+        let ends = versions
+            .iter()
+            .filter(|version| !version.is_live() || changes_identity(&version.value));
+        let mut ends = ends.filter_map(|version| Some((self.visibility(version)?, version)));
+        let end = match ends.find(|((from, _), _)| self.at < *from) {
+            Some(((_, false), _)) => return Ok(()), // its outcome is open
+            end => end.map(|((from, _), version)| (from, successor(&version.value))),
+        };
+        let is_right = match answer {
+            LockAnswer::Locked(Some(found), _) => {
+                end.as_ref().is_none_or(|(from, _)| found.at < *from)
+            }
+            LockAnswer::Ended { at, successor } => end == Some((*at, successor.clone())),
+            LockAnswer::Locked(None, _) => false,
+            LockAnswer::Unlocked(_) | LockAnswer::Outdated => true,
+        };
+        let Self { reader, at, .. } = self;
+        ensure!(
+            is_right,
+            ServedReads,
+            "{reader} locks {} of {at}, which ends with {end:?}: {answer:?}",
             shown(key)
         );
         Ok(())
@@ -189,6 +216,40 @@ impl Model {
         }
         for key in &body.keys {
             self.promise(origin.0, Span::point(key.clone()), body.at, Some(body.txn.id));
+        }
+        Ok(())
+    }
+
+    /// Checks the answers to a request that locks keys in their order.
+    pub(super) fn check_locks(
+        &mut self,
+        origin: Origin,
+        body: &LockBody,
+        answers: &[LockAnswer],
+    ) -> Verdict {
+        let GetBody { txn, ref keys, at, last_batch, .. } = body.read;
+        if let Some(snapshot) = self.view(origin, txn.id, at, last_batch) {
+            let newest = View { newest_at: Some(origin.1), ..snapshot };
+            for (Key(key), answer) in
+                keys.iter().zip(answers).filter(|(key, _)| self.covers(&key.0))
+            {
+                let versions = snapshot.shard.versions(key);
+                match answer {
+                    LockAnswer::Unlocked(None) => snapshot.check(key, versions, None, true)?,
+                    LockAnswer::Locked(found, _) | LockAnswer::Unlocked(found) => {
+                        let found =
+                            found.as_ref().map(|version| (Some(version.at), &version.value[..]));
+                        newest.check(key, versions, found, false)?;
+                    }
+                    LockAnswer::Ended { .. } | LockAnswer::Outdated => {}
+                }
+                if matches!(body.target, LockTarget::Row { .. }) {
+                    snapshot.check_identity(key, versions, answer)?;
+                }
+            }
+        }
+        for key in &keys[..answers.len()] {
+            self.promise(origin.0, Span::point(key.clone()), at, Some(txn.id));
         }
         Ok(())
     }

@@ -23,6 +23,19 @@ impl LockTable {
         holder.map_or(LockMode::None, |holder| holder.mode)
     }
 
+    /// Records that a transaction has locked a key only for queries. Its next request in a writer's mode ends that.
+    pub fn mark_reader(&mut self, txn: TxnId, key: &Key) {
+        let holders = self.locks.get_mut(key).into_iter().flat_map(|entry| &mut entry.holders);
+        holders.filter(|holder| holder.txn == txn).for_each(|holder| holder.only_reads = true);
+    }
+
+    /// Returns the holder that may have written a key. At most one has such a mode.
+    pub fn writer_of(&self, key: &Key) -> Option<TxnId> {
+        let writes =
+            |holder: &&Holder| holder.mode.covers(LockMode::NoKeyExclusive) && !holder.only_reads;
+        self.locks.get(key)?.holders.iter().find(writes).map(|holder| holder.txn)
+    }
+
     /// Returns the key whose lock a transaction waits for.
     pub fn awaited_by(&self, txn: TxnId) -> Option<&Key> {
         self.waiting.get(&txn)

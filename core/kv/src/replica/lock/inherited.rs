@@ -39,7 +39,12 @@ impl LockTable {
             held.at = now;
             for (key, mode, token) in locks {
                 held.keys.push(key.clone());
-                self.locks.entry(key).or_default().holders.push(Holder { txn, mode, token });
+                self.locks.entry(key).or_default().holders.push(Holder {
+                    txn,
+                    mode,
+                    token,
+                    only_reads: false,
+                });
             }
         }
     }

@@ -20,6 +20,14 @@ impl LockTable {
         self.release_some(txn, &released, LockToken::default());
     }
 
+    /// As [`Self::restore`], for the locks that still have these tokens. So a late copy of a request releases no later lock.
+    pub fn give_back(&mut self, txn: TxnId, locks: &[(Key, LockMode, LockToken)]) {
+        let held = locks.iter().filter(|(key, _, token)| self.holds(txn, key, *token));
+        let (keys, modes): (Vec<_>, Vec<_>) =
+            held.map(|(key, mode, _)| (key.clone(), *mode)).unzip();
+        self.restore(txn, &keys, &modes);
+    }
+
     /// Releases the locks of a transaction on these keys, unless their token is at most `kept`.
     pub fn release_some(&mut self, txn: TxnId, keys: &[Key], kept: LockToken) {
         let Some(held) = self.held.get_mut(&txn) else { return };

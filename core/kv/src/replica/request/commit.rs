@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{LockToken, TxnRef, Wait};
+use crate::mvcc::version::Succession;
 use crate::storage::packed::PackedPairs;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::key::{Key, Span};
@@ -32,8 +33,8 @@ pub struct ShardWrite {
     pub key: Key,
     /// The new row; `None` deletes it.
     pub row: Option<Bytes>,
-    /// Whether the stored row has got another key.
-    pub is_moved: bool,
+    /// What has become of the stored row.
+    pub succession: Succession,
     /// The state that the key must have.
     pub expect: Expect,
 }

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{GetBody, StoredVersion};
+use shardforge_base::key::Key;
+use shardforge_base::timestamp::Timestamp;
+
 /// The lock that a read takes on the rows it finds.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub enum LockMode {
@@ -100,4 +104,75 @@ pub struct LockToken {
     pub term: u64,
     /// A counter within the term.
     pub number: u64,
+}
+
+/// What a request in order locks.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+pub enum LockTarget {
+    /// A key, with or without a row.
+    Key,
+    /// A key for an insert. One with a row stays unlocked, and the request waits only for the writers of that row.
+    Vacancy,
+    /// The row that the request's snapshot shows. Without one, or if it has ended, the key stays unlocked.
+    Row {
+        /// Whether the lock is that of a query. Inserts of the key then need not wait for it.
+        only_reads: bool,
+        /// Whether a row with a later version stays unlocked, too.
+        is_fixed: bool,
+    },
+}
+
+impl LockTarget {
+    /// Whether the transaction locks a row without writing it.
+    pub fn only_reads(self) -> bool {
+        matches!(self, Self::Row { only_reads: true, .. })
+    }
+}
+
+/// A request that locks keys in their order. It waits only for the first one, and ends before any other that is busy.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct LockBody {
+    /// The keys, the mode and the snapshot.
+    pub read: GetBody,
+    /// What is locked.
+    pub target: LockTarget,
+    /// The modes that the transaction has for the keys already. Empty if it has none.
+    pub held: Vec<LockMode>,
+}
+
+impl LockBody {
+    /// Returns the mode that the transaction had for the key at a position.
+    pub fn held_mode(&self, at: usize) -> LockMode {
+        self.held.get(at).copied().unwrap_or_default()
+    }
+}
+
+/// The result of a [`LockBody`] for one key.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum LockAnswer {
+    /// The key is locked, and has this newest version.
+    Locked(Option<StoredVersion>, LockToken),
+    /// No lock is needed: the snapshot has no row, or an insert meets this row.
+    Unlocked(Option<StoredVersion>),
+    /// The row was deleted, or has got another key.
+    Ended {
+        /// The timestamp of that commit.
+        at: Timestamp,
+        /// The new key.
+        successor: Option<Key>,
+    },
+    /// The row has changed and was fixed, or it has too many later versions.
+    Outdated,
+}
+
+impl LockAnswer {
+    /// Returns the token, if the key is locked.
+    pub fn token(&self) -> Option<LockToken> {
+        if let Self::Locked(_, token) = self { Some(*token) } else { None }
+    }
+
+    /// Whether no later key may be locked yet. The transaction may have to wait for this row first.
+    pub fn is_last(&self) -> bool {
+        matches!(self, Self::Ended { successor: Some(_), .. } | Self::Outdated)
+    }
 }

@@ -17,6 +17,7 @@ mod watch;
 mod write;
 
 pub use marker::{MARKERS, Marker};
+pub(super) use read::NewestOrPending;
 pub use state::{SpillChange, SpillPhase, SpillRecord};
 pub(super) use state::{Spills, table_of};
 pub(super) use watch::SpillWatch;

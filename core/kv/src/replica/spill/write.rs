@@ -106,7 +106,7 @@ impl Replica {
             let oldest = tables.entry(table).or_insert(version);
             *oldest = version.min(*oldest);
         }
-        let change = SpillChange::Write { writes: written(&body.writes), tables };
+        let change = SpillChange::Write { writes: written(&body.writes, &newest), tables };
         crate::mark!(SpillProposed, self.shard(), txn.node);
         self.propose(term, Part::Spill { txn, at, change }, Tail::latched(latch)).await?;
         // The versions exclude other writers from now on.

@@ -86,7 +86,7 @@ async fn write(world: &World, kind: WriteKind) -> Transaction {
     txn.begin_statement().await.unwrap();
     let seen = match kind {
         WriteKind::Insert(_) | WriteKind::InsertLocked(_) => None,
-        WriteKind::Put(_) | WriteKind::Delete | WriteKind::Move | WriteKind::Free => {
+        WriteKind::Put(_) | WriteKind::Delete | WriteKind::Move(_) | WriteKind::Free => {
             get(&txn, 1, LockMode::Exclusive).await.unwrap().and_then(|found| found.version)
         }
     };

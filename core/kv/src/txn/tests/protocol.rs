@@ -145,7 +145,7 @@ impl Client {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) | WriteKind::Put(row) => {
                 Some(row.clone())
             }
-            WriteKind::Delete | WriteKind::Move | WriteKind::Free => None,
+            WriteKind::Delete | WriteKind::Move(_) | WriteKind::Free => None,
         };
         let hash = hash_of(number);
         let write =

@@ -1,0 +1,459 @@
+//! Locks rows and keys in the order in which a statement uses them. See `docs/decisions/1301-one-rule-for-locks.md`.
+//!
+//! # Invariants
+//!
+//! * While a transaction waits for a key, it has no new lock of a later key of the same call.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+
+use super::command::ReadPoint;
+use super::error::TxnError;
+use super::keys::RoutedKey;
+use super::references::Purpose;
+use super::router::Repeat;
+use super::statement::live_row;
+use super::successors::rerouted;
+use super::transaction::{Locked, Transaction, unexpected};
+use super::types::{CommandNumber, Found, Isolation, LockWait, Locking, RowLockMode};
+use crate::replica::request::{
+    GetBody, LockAnswer, LockBody, LockMode, LockTarget, LockToken, RequestBody, ShardResponse,
+    StoredVersion, Wait,
+};
+use crate::storage::provisional::OWN_VERSION;
+use shardforge_base::id::ShardId;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::timestamp::Timestamp;
+
+/// A lock that a statement needs.
+#[derive(Clone, Debug)]
+pub struct KeyLock {
+    /// The table or index.
+    pub index_ref: IndexRef,
+    /// The key.
+    pub key: Key,
+    /// The hash of its sharding columns.
+    pub hash: u16,
+    /// The mode.
+    pub mode: LockMode,
+    /// What is locked.
+    pub target: LockTarget,
+}
+
+/// The result for one [`KeyLock`].
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum LockOutcome {
+    /// The key is locked, or the transaction has written it. It has this newest row, which may be later than the snapshot.
+    Locked(Option<Found>),
+    /// No lock is needed: the snapshot has no row, or an insert meets this row.
+    Unlocked(Option<Found>),
+    /// The row of the snapshot was deleted.
+    Deleted,
+    /// The row has got this key at this timestamp. An empty key means that it has left the table.
+    Moved(Key, Timestamp),
+    /// The row has changed and was fixed, or it has too many later versions.
+    Outdated,
+}
+
+/// Which rows a call locks, and how long it waits for the first one.
+#[derive(Clone, Copy, Debug)]
+pub struct LockScope {
+    /// The command whose snapshot and own writes count.
+    pub command: CommandNumber,
+    /// Another timestamp for that snapshot, from [`LockOutcome::Moved`].
+    pub since: Option<Timestamp>,
+    /// The wait.
+    pub wait: LockWait,
+}
+
+/// The positions of the locks that one request takes.
+struct Group {
+    shard: ShardId,
+    places: Vec<usize>,
+}
+
+/// Locks to give back, each with the mode that remains.
+type Surplus = BTreeMap<ShardId, Vec<(Key, LockMode, LockToken)>>;
+
+impl Transaction {
+    /// Locks the first keys, and returns an outcome for each of them and for at least one. Call it again for the others.
+    ///
+    /// It tries all keys at once, keeps those before the first busy one, and gives the others back. It waits only if the
+    /// first key is busy. The transaction's timestamp does not change, and no read is recorded.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the first lock is not available.
+    pub async fn lock_in_order(
+        &self,
+        locks: &[KeyLock],
+        scope: LockScope,
+    ) -> Result<Vec<LockOutcome>, TxnError> {
+        Box::pin(rerouted(async || {
+            let outcomes = self.lock_first_keys(locks, scope).await?;
+            match outcomes.is_empty() && !locks.is_empty() {
+                true if scope.wait == LockWait::No => Err(TxnError::LockTimeout),
+                true => self.lock_first_keys(&locks[..1], scope).await,
+                false => Ok(outcomes),
+            }
+        }))
+        .await
+    }
+
+    /// One attempt of `lock_in_order`. Only a single request waits, so with several the result may be empty.
+    async fn lock_first_keys(
+        &self,
+        locks: &[KeyLock],
+        scope: LockScope,
+    ) -> Result<Vec<LockOutcome>, TxnError> {
+        let point = self.read_point(scope.command).await?;
+        let point = ReadPoint { at: scope.since.unwrap_or(point.at), ..point };
+        let (own, groups) = self.group_locks(locks, scope.command);
+        let may_wait = groups.len() == 1 && groups[0].places[0] == 0;
+        let wait = if may_wait { scope.wait } else { LockWait::No };
+        let asked = groups.iter().map(|group| self.ask_group(locks, group, point, wait));
+        let mut answers = vec![None; locks.len()];
+        for (group, result) in groups.iter().zip(join_all(asked).await) {
+            let given = match result {
+                Err(TxnError::LockTimeout) if !may_wait => Vec::new(),
+                given => given?,
+            };
+            group
+                .places
+                .iter()
+                .zip(given)
+                .for_each(|(at, answer)| answers[*at] = Some((group.shard, answer)));
+        }
+
+        // Use the answers up to the first key without one, and give back the locks behind it.
+        let mut outcomes = Vec::with_capacity(locks.len());
+        let mut surplus = Surplus::new();
+        let mut is_open = true;
+        for ((lock, own), answer) in locks.iter().zip(own).zip(answers) {
+            match (own, answer) {
+                (Some(own), None) if is_open && !self.needs_upgrade(lock) => outcomes.push(own),
+                (own, Some((shard, answer))) if is_open => {
+                    is_open = !answer.is_last();
+                    let outcome = self.note_answer(shard, lock, answer)?;
+                    outcomes.push(own.unwrap_or(outcome));
+                }
+                (_, Some((shard, LockAnswer::Locked(_, token)))) => {
+                    let kept = (lock.key.clone(), self.held_mode(&lock.key), token);
+                    surplus.entry(shard).or_default().push(kept);
+                }
+                _ => is_open = false,
+            }
+        }
+        if !surplus.is_empty() {
+            Box::pin(self.give_back(surplus)).await;
+        }
+        Ok(outcomes)
+    }
+
+    /// Returns the outcomes for the keys that the transaction has written itself, and the requests for the others.
+    fn group_locks(
+        &self,
+        locks: &[KeyLock],
+        command: CommandNumber,
+    ) -> (Vec<Option<LockOutcome>>, Vec<Group>) {
+        let state = self.state.borrow();
+        let map = self.source.router.cache().map();
+        let mut groups: Vec<Group> = Vec::new();
+        let own = locks.iter().enumerate().map(|(at, lock)| {
+            let own = state.buffer.as_of(&lock.key, command).map(|write| {
+                let found = write.row.clone().map(|row| Found {
+                    key: lock.key.clone(),
+                    row,
+                    version: None,
+                });
+                match (lock.target, &found) {
+                    (LockTarget::Row { .. }, None) | (LockTarget::Vacancy, Some(_)) => {
+                        LockOutcome::Unlocked(found)
+                    }
+                    _ => LockOutcome::Locked(found),
+                }
+            });
+            if own.is_some() && !self.needs_upgrade(lock) {
+                return own;
+            }
+            let shard = map.route_row(lock.index_ref, lock.hash);
+            let fits = |group: &&mut Group| {
+                let first = &locks[group.places[0]];
+                (group.shard, first.index_ref, first.mode, first.target)
+                    == (shard, lock.index_ref, lock.mode, lock.target)
+            };
+            match groups.iter_mut().rev().find(fits) {
+                Some(group) => group.places.push(at),
+                None => groups.push(Group { shard, places: vec![at] }),
+            }
+            own
+        });
+        (own.collect(), groups)
+    }
+
+    /// Whether a key that the transaction has written needs a stronger lock than that write has taken.
+    fn needs_upgrade(&self, lock: &KeyLock) -> bool {
+        lock.target != LockTarget::Vacancy
+            && lock.mode == LockMode::Exclusive
+            && self.held_mode(&lock.key) == LockMode::NoKeyExclusive
+    }
+
+    /// Sends the request of a group, and returns the answers for its first keys.
+    async fn ask_group(
+        &self,
+        locks: &[KeyLock],
+        group: &Group,
+        point: ReadPoint,
+        wait: LockWait,
+    ) -> Result<Vec<LockAnswer>, TxnError> {
+        let first = &locks[group.places[0]];
+        let keys = Vec::from_iter(group.places.iter().map(|at| locks[*at].key.clone()));
+        let ahead = |target| self.take_read_ahead(&keys, (first.mode, Some(target)), point.at);
+        let is_held = self.held_mode(&first.key) != LockMode::None;
+        let response = match ahead(if is_held { LockTarget::Key } else { first.target }) {
+            Some(response) => response,
+            None => {
+                let body = |wait| self.lock_body(first, keys.clone(), point, wait);
+                self.ask_waiting(group.shard, first.mode, wait, body).await?
+            }
+        };
+        match response {
+            ShardResponse::Locks(answers) if (1..=keys.len()).contains(&answers.len()) => {
+                Ok(answers)
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the request for keys that are locked as `first` is.
+    fn lock_body(
+        &self,
+        first: &KeyLock,
+        keys: Vec<Key>,
+        point: ReadPoint,
+        wait: Wait,
+    ) -> RequestBody {
+        let KeyLock { index_ref, mode: lock, target, .. } = *first;
+        let ReadPoint { at, last_batch } = point;
+        let modes = || keys.iter().map(|key| self.held_mode(key));
+        let held =
+            if modes().any(|mode| mode != LockMode::None) { modes().collect() } else { Vec::new() };
+        let read = GetBody { txn: self.as_ref(), index_ref, keys, at, last_batch, lock, wait };
+        RequestBody::Lock(LockBody { read, target, held })
+    }
+
+    /// Records the lock of an answer, and converts it.
+    fn note_answer(
+        &self,
+        shard: ShardId,
+        lock: &KeyLock,
+        answer: LockAnswer,
+    ) -> Result<LockOutcome, TxnError> {
+        let found = |version: Option<StoredVersion>| {
+            let Some(version) = version else { return Ok(None) };
+            let seen = Some(version.at);
+            Ok(live_row(version)?.map(|row| Found { key: lock.key.clone(), row, version: seen }))
+        };
+        let state = &mut *self.state.borrow_mut();
+        match answer {
+            LockAnswer::Locked(version, token) => {
+                let seen = version.as_ref().map(|version| version.at);
+                let mut locked = Locked::new(shard, lock.index_ref, lock.mode, token, seen);
+                locked.only_reads = lock.target.only_reads();
+                // KEY SHARE admits updates, so the commit checks only that the key exists.
+                if lock.mode == LockMode::KeyShared && locked.only_reads {
+                    locked.purpose = Purpose::Referenced(state.at, lock.hash);
+                    state.has_references = true;
+                }
+                state.locked_floor = state.locked_floor.max(seen.unwrap_or_default());
+                state.note_lock(lock.key.clone(), locked)?;
+                found(version).map(LockOutcome::Locked)
+            }
+            LockAnswer::Unlocked(version) => {
+                let seen = version.as_ref().map(|version| version.at);
+                state.locked_floor = state.locked_floor.max(seen.unwrap_or_default());
+                found(version).map(LockOutcome::Unlocked)
+            }
+            LockAnswer::Ended { at, successor } => {
+                state.locked_floor = state.locked_floor.max(at);
+                Ok(successor.map_or(LockOutcome::Deleted, |key| LockOutcome::Moved(key, at)))
+            }
+            LockAnswer::Outdated => Ok(LockOutcome::Outdated),
+        }
+    }
+
+    /// Returns the mode in which the transaction has locked a key.
+    pub fn held_mode(&self, key: &Key) -> LockMode {
+        self.state.borrow().locked.get(key).map_or(LockMode::None, |lock| lock.mode)
+    }
+
+    /// Whether the transaction has this lock of a stored row, and the row had this version then.
+    pub fn holds_row(&self, key: &Key, version: Option<Timestamp>, lock: RowLockMode) -> bool {
+        self.state.borrow().locked.get(key).is_some_and(|held| {
+            held.mode.covers(lock.mode)
+                && (lock.only_reads || !held.only_reads)
+                && held.seen == version
+                && version.is_some_and(|version| version != OWN_VERSION)
+        })
+    }
+
+    /// Gives back locks that the statement has just taken and not used. Each key comes with its earlier [`Self::held_mode`].
+    pub async fn unlock(&self, keys: Vec<(Key, LockMode)>) {
+        let mut surplus = Surplus::new();
+        for (key, mode) in keys {
+            let locked = &mut self.state.borrow_mut().locked;
+            let Some(lock) = locked.get_mut(&key).filter(|lock| lock.mode != mode) else {
+                continue;
+            };
+            lock.mode = mode;
+            surplus.entry(lock.shard).or_default().push((key.clone(), mode, lock.token));
+            if mode == LockMode::None {
+                locked.remove(&key);
+            }
+        }
+        self.give_back(surplus).await;
+    }
+
+    async fn give_back(&self, surplus: Surplus) {
+        let deadline = self.source.deadline();
+        let sent = surplus.into_iter().map(|(shard, locks)| {
+            crate::mark!(LocksGivenBack, shard);
+            let body = RequestBody::Unlock { txn: self.id, locks };
+            self.source.router.send(shard, body, Repeat::Freely, deadline)
+        });
+        // Ignore a failure. The locks are released at the end of the transaction.
+        join_all(sent).await;
+    }
+
+    /// Returns the target for a row of the snapshot. At REPEATABLE READ only KEY SHARE accepts a later version.
+    pub fn row_target(&self, lock: RowLockMode) -> LockTarget {
+        let is_fixed =
+            self.options.isolation == Isolation::RepeatableRead && lock.mode != LockMode::KeyShared;
+        LockTarget::Row { only_reads: lock.only_reads, is_fixed }
+    }
+
+    /// Returns the target of [`Self::lock_one`]. SERIALIZABLE takes the row that the key has now.
+    pub(super) fn first_target(&self, lock: RowLockMode) -> LockTarget {
+        match self.options.isolation {
+            Isolation::Serializable => LockTarget::Key,
+            Isolation::ReadCommitted | Isolation::RepeatableRead => self.row_target(lock),
+        }
+    }
+
+    /// Reads and locks one row that the statement has not read before. SERIALIZABLE moves to a later timestamp if the row
+    /// has changed. Does not wait if the row is cached and free.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get`].
+    pub async fn lock_one(
+        &self,
+        index_ref: IndexRef,
+        (key, hash): RoutedKey,
+        mode: RowLockMode,
+        scope: LockScope,
+    ) -> Result<LockOutcome, TxnError> {
+        let lock =
+            KeyLock { index_ref, key, hash, mode: mode.mode, target: self.first_target(mode) };
+        let outcome = match self.try_lock_one(&lock, scope.command) {
+            Some(outcome) => outcome?,
+            None => {
+                let mut outcomes = self.lock_in_order(std::slice::from_ref(&lock), scope).await?;
+                outcomes.pop().unwrap_or(LockOutcome::Unlocked(None))
+            }
+        };
+        let at = self.timestamp_of(scope.command);
+        let seen = match &outcome {
+            LockOutcome::Locked(Some(found)) if found.version.is_none() => return Ok(outcome),
+            LockOutcome::Locked(Some(found)) => found.version,
+            LockOutcome::Locked(None) => {
+                self.state.borrow().locked.get(&lock.key).and_then(|lock| lock.seen)
+            }
+            _ => None, // nothing is locked
+        };
+        let valid_to = at.max(seen.unwrap_or_default());
+        let is_hidden =
+            self.state.borrow().hides(index_ref, scope.command) && seen != Some(OWN_VERSION);
+        self.note_key(index_ref, (lock.key, hash), valid_to);
+        if at < valid_to && self.options.isolation == Isolation::Serializable {
+            Box::pin(self.advance_past(index_ref, valid_to, scope.command)).await?;
+        }
+        Ok(if is_hidden { LockOutcome::Unlocked(None) } else { outcome })
+    }
+
+    /// Returns the outcome if the leader is on this node, and the row is cached and free.
+    fn try_lock_one(
+        &self,
+        lock: &KeyLock,
+        command: CommandNumber,
+    ) -> Option<Result<LockOutcome, TxnError>> {
+        let (shard, point) =
+            self.target_now(lock.index_ref, Route::Hash(lock.hash), &lock.key, command)?;
+        self.may_lock_in(shard);
+        let body = self.lock_body(lock, vec![lock.key.clone()], point, Wait::No);
+        match self.source.router.try_send(shard, body)? {
+            Ok(ShardResponse::Locks(mut answers)) => {
+                Some(self.note_answer(shard, lock, answers.pop()?))
+            }
+            Ok(_) => None,
+            Err(error) => Some(Err(TxnError::from_refusal(error))),
+        }
+    }
+
+    /// Adds a key to the read set.
+    fn note_key(&self, index_ref: IndexRef, (key, hash): RoutedKey, valid_to: Timestamp) {
+        if !self.options.read_only {
+            let shard = self.source.router.cache().map().route_row(index_ref, hash);
+            self.state.borrow_mut().reads.note(shard, index_ref, Span::point(key), valid_to);
+        }
+    }
+
+    /// As [`Self::read_routed`] without a lock. It also locks the first rows, up to one that is busy or has changed.
+    /// [`Self::holds_row`] shows which ones.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get`].
+    pub async fn read_and_lock(
+        &self,
+        index_ref: IndexRef,
+        keys: &[RoutedKey],
+        lock: RowLockMode,
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        let mut rows = Vec::with_capacity(keys.len());
+        if lock.mode != LockMode::None && !self.state.borrow().hides(index_ref, command) {
+            let target = LockTarget::Row { only_reads: lock.only_reads, is_fixed: true };
+            let wanted = |(key, hash): &RoutedKey| KeyLock {
+                index_ref,
+                key: key.clone(),
+                hash: *hash,
+                mode: lock.mode,
+                target,
+            };
+            let scope = LockScope { command, since: None, wait: LockWait::No };
+            let locks = Vec::from_iter(keys.iter().map(wanted));
+            let outcomes = match &locks[..] {
+                [one] if let Some(outcome) = self.try_lock_one(one, command) => vec![outcome?],
+                _ => match self.lock_in_order(&locks, scope).await {
+                    Err(TxnError::LockTimeout) => Vec::new(),
+                    outcomes => outcomes?,
+                },
+            };
+            for (key, outcome) in keys.iter().zip(outcomes) {
+                let (LockOutcome::Locked(row) | LockOutcome::Unlocked(row)) = outcome else {
+                    break;
+                };
+                self.note_key(index_ref, key.clone(), self.timestamp_of(command));
+                rows.push(row);
+            }
+        }
+        if rows.len() < keys.len() {
+            let plain = Locking { mode: LockMode::None, wait: LockWait::No };
+            rows.extend(self.read_routed(index_ref, &keys[rows.len()..], plain, command).await?);
+        }
+        Ok(rows)
+    }
+}

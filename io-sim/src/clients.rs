@@ -15,6 +15,8 @@ const EXTENDED_SHARE: f64 = 0.2;
 
 /// A client only lets the server parse and describe a query that begins with this word.
 const PARSE_ONLY: &str = "PARSE ";
+/// This query runs the statement that the previous one has only parsed.
+const BIND_ONLY: &str = "BIND";
 
 impl World {
     /// Lets all clients send some statements as Parse, Bind, Describe, Execute and Sync, with pauses at random places.
@@ -41,11 +43,16 @@ impl World {
     }
 
     fn send_query(&mut self, id: NodeId, session: SessionId, sql: String) {
-        if let Some(sql) = sql.strip_prefix(PARSE_ONLY) {
-            let [parse, .., sync] = extended(sql.to_owned());
+        if sql.starts_with(PARSE_ONLY) || sql == BIND_ONLY {
+            let [parse, bind, _, execute, sync] =
+                extended(sql.trim_start_matches(PARSE_ONLY).to_owned());
+            let requests = match sql == BIND_ONLY {
+                true => [bind, execute, sync],
+                false => [parse, ClientRequest::DescribeStatement(String::new()), sync],
+            };
             let life = self.hosts[&id].life;
             let delay = self.net.latency(&mut self.net_rng);
-            for request in [parse, ClientRequest::DescribeStatement(String::new()), sync] {
+            for request in requests {
                 self.after(delay, Event::Request(id, life, session, request));
             }
             return;
@@ -89,10 +96,12 @@ impl World {
             host.sessions.insert(session, number);
         }
         self.input(id, Input::ClientConnected { session, origin: Default::default() });
+        let mut parameters = self.clients[number].parameters.clone();
+        let user = parameters.extract_if(.., |(name, _)| name == "user").last();
         let request = ClientRequest::Startup {
-            user: "postgres".to_owned(),
+            user: user.map_or_else(|| "postgres".to_owned(), |(_, user)| user),
             database: self.clients[number].script.database(),
-            parameters: self.clients[number].parameters.clone(),
+            parameters,
         };
         self.request(id, session, request);
     }

@@ -1,4 +1,4 @@
-//! The count of a statement's memory. It is drawn, because that of a real allocator differs between runs.
+//! The memory of statements and of a machine. It is drawn, because the counts of a real allocator differ between runs.
 
 use std::time::Duration;
 
@@ -11,21 +11,33 @@ use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultClass, FaultPlan};
 
 /// Probability that a seed has counts above the limit.
-const CLASS_ON: f64 = 0.1;
+const CLASS_ON: f64 = 0.15;
 /// Probability that a count is above the limit while the fault lasts.
 const EXCESS: f64 = 0.05;
+/// Probability that a count is large, but below the limit.
+const LARGE: f64 = 0.1;
+const MIB: usize = 1 << 20;
+/// With less free memory a machine is short of it.
+const MARGIN_BYTES: usize = 64 * MIB;
+/// The free memory while the fault lasts: no shortage, the upper half of the margin, its reserve, and nothing.
+const FREE_BYTES: [usize; 4] = [usize::MAX, 40 * MIB, MIB, 0];
+/// The quota of a role in a shortage.
+const KEPT_BYTES_MAX: usize = MIB;
 
 /// The meter of one machine.
 #[derive(Debug, Default)]
 pub(crate) struct DrawnHeap {
     rng: ShortLock<Option<Rng>>,
+    /// The free memory, while the fault lasts.
+    free_bytes: ShortLock<Option<usize>>,
     roles: RoleLedger,
 }
 
 impl DrawnHeap {
-    /// Draws the following counts from a seed. Without one they are zero.
+    /// Draws the following counts from a seed, which also selects the free memory. Without one they are zero.
     pub(crate) fn draw_from(&self, seed: Option<u64>) {
         *self.rng.lock() = seed.map(Rng::new);
+        *self.free_bytes.lock() = seed.map(|seed| FREE_BYTES[seed as usize % FREE_BYTES.len()]);
     }
 }
 
@@ -37,8 +49,11 @@ impl HeapMeter for DrawnHeap {
     fn close(&self, _: HeapAccount) {}
 
     fn bytes(&self, _: HeapAccount) -> usize {
-        let is_excess = self.rng.lock().as_mut().is_some_and(|rng| rng.chance(EXCESS));
-        if is_excess { usize::MAX } else { 0 }
+        self.rng.lock().as_mut().map_or(0, |rng| match () {
+            () if rng.chance(EXCESS) => usize::MAX,
+            () if rng.chance(LARGE) => rng.below(16 * MIB as u64) as usize,
+            () => 0,
+        })
     }
 
     fn thread_counter(&self) -> fn() -> isize {
@@ -46,11 +61,12 @@ impl HeapMeter for DrawnHeap {
     }
 
     fn free(&self) -> FreeMemory {
-        FreeMemory::UNLIMITED
+        let free = |bytes| FreeMemory { bytes, margin_bytes: MARGIN_BYTES };
+        self.free_bytes.lock().map_or(FreeMemory::UNLIMITED, free)
     }
 
     fn kept_bytes_max(&self) -> usize {
-        usize::MAX
+        if self.free().is_short() { KEPT_BYTES_MAX } else { usize::MAX }
     }
 
     fn roles(&self) -> &RoleLedger {

@@ -22,7 +22,7 @@ pub enum Extra {
     Heap,
     /// Rows of up to 8 MiB, in a cluster that sends many snapshots.
     Large,
-    /// Statements with long computations.
+    /// Statements with long computations, and a session that holds much memory.
     Heavy,
     /// No clients of its own. The data is divided into several shards, so that most transactions write in more than one.
     Shards,

@@ -213,7 +213,7 @@ fn a_count_above_the_limit_fails_only_statements_that_have_not_committed() {
             inject(world, Fault::Degrade(id, Degradation::Heap(seed)));
         }
     };
-    draw(&mut world, Some(7));
+    draw(&mut world, Some(8));
     let mut sum = 0;
     let mut failures = 0;
     for (session, key) in sessions.iter().cycle().zip(100..200) {
@@ -230,4 +230,77 @@ fn a_count_above_the_limit_fails_only_statements_that_have_not_committed() {
     draw(&mut world, None);
     assert!((5..200).contains(&failures), "{failures}");
     assert_eq!(sessions[0].ask(&mut world, "SELECT sum(v) FROM t"), sum.to_string());
+}
+
+/// Returns one node with two roles, and a session of each.
+fn two_roles() -> (World, Puppet, Puppet) {
+    let mut world = World::new(1, &Cluster::of(1), &FaultPlan::none(), Trace::default());
+    world.init();
+    execute(
+        &mut world,
+        &[
+            "CREATE ROLE ann LOGIN; CREATE ROLE bob LOGIN; CREATE TABLE t (n int); GRANT ALL ON t TO ann",
+        ],
+    );
+    let [ann, bob] = ["ann", "bob"].map(|user| Puppet::log_in(&mut world, 1, &[("user", user)]).0);
+    (world, ann, bob)
+}
+
+/// Sets the free memory of the node, by the remainder of the seed.
+fn set_free(world: &mut World, seed: Option<u64>) {
+    inject(world, Fault::Degrade(NodeId::machine(1), Degradation::Heap(seed)));
+    world.run_for(Duration::from_secs(3));
+}
+
+fn large_statement(name: &str) -> String {
+    format!("PREPARE {name} AS SELECT length('{}')", "x".repeat(100 << 10))
+}
+
+#[test]
+fn a_shortage_limits_the_role_that_holds_much_and_its_alarm_names_that_role() {
+    let (mut world, ann, bob) = two_roles();
+    let world = &mut world;
+    (0..8).for_each(|number| ann.run(world, &large_statement(&format!("before_{number}"))));
+    set_free(world, Some(1));
+    let is_refused = |world: &mut World, session: &Puppet| {
+        (0..5).all(|number| {
+            session.ask(world, &large_statement(&format!("during_{number}"))) == "53200"
+        })
+    };
+    assert!(is_refused(world, &ann));
+    assert!(!is_refused(world, &bob));
+    let alarms = world.hosts()[&NodeId::machine(1)].node.as_ref().unwrap().status().alarms;
+    assert!(
+        alarms.iter().any(|(_, text)| text.contains("sessions of the role \"ann\"")),
+        "{alarms:?}"
+    );
+    set_free(world, None);
+    ann.run(world, &large_statement("after"));
+}
+
+#[test]
+fn a_node_without_memory_admits_only_a_superuser_and_parses_no_long_text() {
+    let (mut world, ann, _) = two_roles();
+    let world = &mut world;
+    let long = format!("SELECT cardinality(ARRAY[0{}])", ",0".repeat(4_999));
+    set_free(world, Some(3));
+    assert_eq!(Puppet::log_in(world, 1, &[("user", "bob")]).1, "53200");
+    assert_eq!(Puppet::log_in(world, 1, &[]).1, "connected");
+    assert!((0..5).all(|_| ann.ask(world, &long) == "53200"));
+    set_free(world, None);
+    assert_eq!(ann.ask(world, &long), "5000");
+}
+
+#[test]
+fn a_large_unnamed_statement_runs_after_a_shortage_has_taken_its_plan() {
+    let (mut world, ann, _) = two_roles();
+    let world = &mut world;
+    ann.run(
+        world,
+        &format!("PARSE INSERT INTO t VALUES (length('{}')) RETURNING n", "x".repeat(160 << 10)),
+    );
+    world.run_for(Duration::from_secs(1));
+    set_free(world, Some(3));
+    set_free(world, None);
+    assert_eq!(ann.ask(world, "BIND"), (160 << 10).to_string());
 }

@@ -17,6 +17,7 @@ use crate::workload::changes;
 use crate::workload::dependents::DependentsClient;
 use crate::workload::driver::{Driver, Work};
 use crate::workload::heavy::{self, HeavyComputeClient, HeavyReadClient};
+use crate::workload::hoard::{self, HoardClient};
 use crate::workload::large::{self, LargeClient};
 use crate::workload::locks::{self, Counter};
 use crate::workload::notify::{self, Caller, Listener};
@@ -136,7 +137,7 @@ impl Extra {
             Self::Online => schema::ONLINE.map(schema::create).collect(),
             Self::Heap => schema::HEAPS.map(schema::create).collect(),
             Self::Large => vec![large::schema()],
-            Self::Heavy => heavy::schema(),
+            Self::Heavy => [heavy::schema(), vec![hoard::schema()]].concat(),
             Self::Spills => bulk::schema(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
@@ -178,7 +179,8 @@ impl Extra {
             Self::Heavy => {
                 let auditor = |n| setting.client(n, HeavyReadClient::default(), stop);
                 let cruncher = setting.client(first, HeavyComputeClient::default(), stop);
-                (first + 1..first + 3).map(auditor).chain([cruncher]).collect()
+                let hoarder = setting.client(first + 3, HoardClient::default(), stop);
+                (first + 1..first + 3).map(auditor).chain([cruncher, hoarder]).collect()
             }
             Self::Spills => setting.clients::<BulkClient>(first, 3),
             Self::TwoPhase => {

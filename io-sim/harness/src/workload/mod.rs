@@ -12,6 +12,7 @@ pub mod definitions;
 pub mod dependents;
 pub mod driver;
 pub mod heavy;
+pub mod hoard;
 pub mod large;
 pub mod list_append;
 pub mod locks;

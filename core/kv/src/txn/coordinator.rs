@@ -148,8 +148,8 @@ impl Transaction {
             if state.journal.is_some() {
                 self.add_commit_record(state, &mut shares);
             }
-            if !state.commit_shards.is_empty() {
-                // The intents of the earlier attempt may still be there, so this one needs another timestamp.
+            // The intents of an earlier attempt may still be there, so this one needs another timestamp.
+            if !state.commit_shards.is_empty() || self.has_old_timestamp(state) {
                 state.locked_floor = state.locked_floor.max(state.at);
             }
             state.commit_shards = shares.iter().map(|share| share.shard).collect();
@@ -160,6 +160,15 @@ impl Transaction {
             (Some(share), true) => self.commit_in(share).await,
             (last, _) => self.commit_in_parts(shares.into_iter().chain(last).collect()).await,
         }
+    }
+
+    /// Whether the commit takes a new timestamp, so that the snapshots since its last statement do not contain it. It does
+    /// if that adds little to its time. SERIALIZABLE would have to check its reads again. See `docs/decisions/1302`.
+    fn has_old_timestamp(&self, state: &State) -> bool {
+        let age = self.source.router.clock().now().mono.since(state.granted_at);
+        self.options.isolation != Isolation::Serializable
+            && 2 * self.source.oracle.round_trip() <= age
+            && !(self.options.autocommit && age.is_zero())
     }
 
     /// Ends the transaction if it needs no request to a shard: it has no writes and no locks, and all its reads are

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -37,13 +38,15 @@ pub struct OracleClient {
     state: RefCell<State>,
     /// The highest catalog version of all grants, and when the last one was requested.
     catalog: Cell<(u64, Mono)>,
+    /// About the shortest of the recent times for a grant. Zero if the oracle is in this cell.
+    round_trip: Cell<Duration>,
 }
 
 impl OracleClient {
     /// Creates a client that sends its requests through `router`.
     pub fn new(router: Rc<Router>) -> Rc<Self> {
-        let (state, catalog) = Default::default();
-        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog })
+        let (state, catalog, round_trip) = Default::default();
+        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog, round_trip })
     }
 
     /// Returns a new timestamp of at least `at_least`.
@@ -173,7 +176,15 @@ impl OracleClient {
     pub(super) fn noted(&self, grant: Grant, asked: Mono) -> Grant {
         let (version, last) = self.catalog.get();
         self.catalog.set((version.max(grant.catalog_version), last.max(asked)));
+        let taken = self.router.clock().now().mono.since(asked);
+        self.round_trip
+            .update(|known| if known.is_zero() { taken } else { taken.min(known + known / 8) });
         grant
+    }
+
+    /// Returns about how long a grant takes.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trip.get()
     }
 }
 

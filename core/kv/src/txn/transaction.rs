@@ -125,6 +125,8 @@ pub(super) struct State {
     pub(super) start: Timestamp,
     /// The timestamp of the current statement; zero before the first one.
     pub(super) at: Timestamp,
+    /// When the last statement has got its timestamp.
+    pub(super) granted_at: Mono,
     /// The catalog version that was granted with `at`.
     pub(super) catalog_version: u64,
     /// The catalog version that was granted with `start`.
@@ -341,6 +343,7 @@ impl Transaction {
         if earlier != Timestamp::ZERO {
             state.buffer.commands.keep_timestamp(earlier);
         }
+        state.granted_at = self.source.router.clock().now().mono;
         state.catalog_version = grant.catalog_version;
         state.ahead = None;
         let State { locked_tables, reads, .. } = &mut *state;

@@ -100,7 +100,9 @@ def start_postgres():
 def start_shardforge(arguments):
     node_count, shard_count = (3, 16) if arguments.cluster else (1, 1)
     with nodes.cluster(node_count, f"sharding.initial_shard_count = {shard_count}\n") as cluster:
-        yield Server([node.port for node in cluster], arguments.set)
+        # A repeated transaction hides a conflict, and continues as if it had begun later.
+        settings = ["transaction_retry = off", *arguments.set]
+        yield Server([node.port for node in cluster], settings)
 
 
 def run_on_postgres(arguments, postgres, layout_of):

@@ -149,6 +149,7 @@ impl Session {
                 failures.refusals += 1;
                 self.await_schema(request, failures.refusals).await?
             }
+            DEADLOCK_DETECTED if !self.settings.hot().retries => false,
             SERIALIZATION_FAILURE | DEADLOCK_DETECTED | STATEMENT_RETRY => {
                 failures.all <= limit::REPLAYS_MAX + failures.refusals
             }

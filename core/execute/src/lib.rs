@@ -23,6 +23,7 @@ mod counted;
 mod coverage;
 mod cte;
 mod cte_rows;
+mod current_of;
 pub mod cursor;
 mod dml;
 pub mod evaluator;

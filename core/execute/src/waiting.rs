@@ -19,6 +19,9 @@ const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
 /// A worker encrypts or decrypts longer data.
 const INLINE_CIPHER_BYTES_MAX: usize = 2 << 10;
 
+/// A call for an advisory lock costs as much as so many rows.
+const ADVISORY_CALL_ROWS: usize = 32;
+
 /// What a function does that may wait.
 #[derive(Clone, Copy)]
 pub enum WaitingCall {
@@ -29,6 +32,7 @@ pub enum WaitingCall {
     Query,
     Pgp,
     Blockers,
+    CurrentOf,
     LargeObject,
     Sequence(SequenceCall),
     Advisory(AdvisoryCall),
@@ -37,7 +41,7 @@ pub enum WaitingCall {
 }
 
 /// Returns what the function with this OID does, or `None` if it never waits. A function here must be declared as a
-/// volatile function of the session, unless it calls a routine or belongs to `pgcrypto`.
+/// volatile function of the session, unless it calls a routine, finds the row of a cursor or belongs to `pgcrypto`.
 pub fn implementation(oid: u32) -> Option<WaitingCall> {
     let session = |shared| AdvisoryKind { shared, in_transaction: false };
     let transaction = |shared| AdvisoryKind { shared, in_transaction: true };
@@ -84,6 +88,7 @@ pub fn implementation(oid: u32) -> Option<WaitingCall> {
         _ if FunctionId(oid) == FunctionId::SEQUENCE_STATE => {
             WaitingCall::Sequence(SequenceCall::State)
         }
+        _ if FunctionId(oid) == FunctionId::CURRENT_OF => WaitingCall::CurrentOf,
         _ if FunctionId(oid) == FunctionId::QUERY_ROWS => WaitingCall::Query,
         _ if FunctionId(oid) == FunctionId::CRYPT => WaitingCall::Crypt,
         _ if FunctionId(oid).is_cipher() => WaitingCall::Cipher,
@@ -103,7 +108,7 @@ impl WaitingCall {
         context: &ExecContext,
     ) -> Result<Datum, SqlError> {
         // A stored expression is bound once for all roles. Routines and sequences check their own privileges.
-        if !matches!(self, Self::Routine | Self::Sequence(_)) {
+        if !matches!(self, Self::Routine | Self::Sequence(_) | Self::CurrentOf) {
             let catalog = Box::pin(context.open.catalog()).await?;
             context.authorize_call(&catalog, function.oid)?;
         }
@@ -117,6 +122,7 @@ impl WaitingCall {
             Self::Query => {
                 context.holding(held_bytes, routines.query_rows(args[0].get()?, context)).await
             }
+            Self::CurrentOf => Box::pin(crate::current_of::address(&args, context)).await,
             Self::Blockers => Box::pin(blocking::processes(&args, context)).await,
             Self::Crypt => {
                 context.services.compute(move || crypt(args[0].get()?, args[1].get()?)).await
@@ -138,7 +144,11 @@ impl WaitingCall {
             Self::Slot(call) => Box::pin(slots::perform(call, &args, context)).await,
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
-            Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,
+            Self::Advisory(call) => {
+                // A leader on this node answers at once, so the statement would otherwise keep its cell.
+                context.tick(ADVISORY_CALL_ROWS).await;
+                Box::pin(advisory::perform(context, call, &args)).await
+            }
             Self::Maintenance(call) => {
                 let argument = args.into_iter().next().unwrap_or(Datum::Null);
                 routines.call_maintenance(call, name, argument, context).await

@@ -18,9 +18,9 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_sql::context::address;
 use shardforge_sql::context::catalog_functions::CatalogFunctions;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::{address, current_row};
 use shardforge_value::datum::Datum;
 use shardforge_value::functions::{Arguments, FunctionDef};
 use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
@@ -117,7 +117,6 @@ implementations! {
     pg_partition_tree(3423) => tree(_);
     ctid(9289) => address::of_row(_, _, _);
     xmin(9524) => address::stamp(_);
-    current_of(9521) => current_row::address(_, _);
     tableoid(9226) => partition_of(_, _, _);
     pg_partition_root(3424) => root(_);
     pg_partition_ancestors(3425) => ancestors(_);

@@ -8,6 +8,8 @@ use super::replacements::Replacements;
 use crate::store::table_access::VERSION_BYTES;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::id::TableId;
+use shardforge_base::key::Key;
+use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
@@ -23,6 +25,8 @@ pub struct CursorTracking {
     pub(super) is_locking: bool,
     /// The number of the first change of a row after the cursor was opened.
     first_change: u64,
+    /// The timestamp at which the cursor reads.
+    snapshot: Timestamp,
     /// The ids in the current row of a cursor of the session.
     current: RefCell<Option<Row>>,
     /// Whether the transaction of the cursor has ended.
@@ -38,7 +42,7 @@ impl CursorTracking {
     ) -> Result<Self, SqlError> {
         let catalog = context.catalog()?;
         let mut state = context.open.routines.borrow_mut();
-        let mut tracking = Self::default();
+        let mut tracking = Self { snapshot: context.open.txn.read_timestamp(), ..Self::default() };
         tracking.used.extend(used.iter().map(|(table, _)| *table));
         for field in fields.iter().filter(|field| field.is_row_id()) {
             let changes = state.replacements.get_or_insert_default();
@@ -67,9 +71,35 @@ matches!(id, Datum::Bytea(id) if changes.has_changed(id[VERSION_BYTES..].to_vec(
     }
 }
 
-/// Returns `ctid` of the newest version of a cursor's row in a table, or null if the transaction has deleted it.
+/// The row on which a cursor is, as the cursor has read it.
+pub struct CurrentRow {
+    /// The id of the row.
+    pub id: Datum,
+    /// The timestamp of the cursor's snapshot, unless the cursor has locked the row.
+    pub snapshot: Option<Timestamp>,
+    first_change: u64,
+}
+
+impl CurrentRow {
+    /// Returns `ctid` of the row after the transaction's own changes, or null if it has deleted the row.
+    /// `key` is the key that the row had before these changes.
+    pub fn address(&self, key: Key, table: u32, context: &ExecContext) -> Result<Datum, SqlError> {
+        let key = context
+            .open
+            .routines
+            .borrow_mut()
+            .replacements
+            .get_or_insert_default()
+            .follow(key, self.first_change)?;
+        key.map_or(Ok(Datum::Null), |key| {
+            super::address::of_written(context, table, key, context.nesting.command.get())
+        })
+    }
+}
+
+/// Returns the row of a cursor in a table.
 /// Fails with 34000 if the cursor does not exist, and with 24000 if it is on no row of the table.
-pub fn address(context: &ExecContext, name: Option<&str>, table: u32) -> Result<Datum, SqlError> {
+pub fn find(context: &ExecContext, name: Option<&str>, table: u32) -> Result<CurrentRow, SqlError> {
     let name = name.unwrap_or_default();
 
     // Find the cursor among those of routines, or else among the portals of the session.
@@ -115,18 +145,8 @@ pub fn address(context: &ExecContext, name: Option<&str>, table: u32) -> Result<
         return failure(invalid, "is not positioned on a row");
     };
 
-    // Follow the changes of the row since the cursor was opened.
-    let key = ids[at].get::<&[u8]>()?[VERSION_BYTES..].to_vec().into();
-    let key = context
-        .open
-        .routines
-        .borrow_mut()
-        .replacements
-        .get_or_insert_default()
-        .follow(key, tracking.first_change)?;
-    key.map_or(Ok(Datum::Null), |key| {
-        super::address::of_written(context, table, key, context.nesting.command.get())
-    })
+    let snapshot = (!tracking.is_locking).then_some(tracking.snapshot);
+    Ok(CurrentRow { id: ids[at].clone(), snapshot, first_change: tracking.first_change })
 }
 
 /// Fails with 55006 if an open cursor of the transaction reads a table. `verb` names the statement that would change it.

@@ -201,6 +201,7 @@ pub(super) fn has_effect(def: &FunctionDef) -> bool {
         || id.is_routine()
         || id == FunctionId::CRYPT
         || id.is_cipher()
+        || id == FunctionId::CURRENT_OF
         || id.is_pgp()
 }
 

@@ -30,15 +30,16 @@ pub(crate) fn escape_character(text: &str) -> Result<Option<char>, SqlError> {
 ///
 /// # Errors
 ///
-/// 22025 if the pattern ends with its escape character, 54001 if a part with `_` has to be compared at too
-/// many positions.
+/// 22025 if the match reaches an escape character at the end of the pattern, 54001 if a part with `_` has to be
+/// compared at too many positions.
 pub fn like_matches(text: &str, pattern: &str, escape: Option<char>) -> Result<bool, SqlError> {
     work::charge_bytes(text.len() + pattern.len());
-    if escape.is_some_and(|escape| ends_escaped(pattern, escape)) {
-        return Err(SqlError::new(
-            sqlstate::INVALID_ESCAPE_SEQUENCE,
-            "LIKE pattern must not end with escape character",
-        ));
+    if let Some(last) = escape.filter(|escape| ends_escaped(pattern, *escape)) {
+        if !leaves_text(text, &pattern[..pattern.len() - last.len_utf8()], escape)? {
+            return Ok(false);
+        }
+        let message = "LIKE pattern must not end with escape character";
+        return Err(SqlError::new(sqlstate::INVALID_ESCAPE_SEQUENCE, message));
     }
     let (first, mut pattern) = next_part(pattern, escape);
     let Some(mut rest) = first.strip_from(text) else { return Ok(false) };
@@ -58,6 +59,29 @@ pub fn like_matches(text: &str, pattern: &str, escape: Option<char>) -> Result<b
 /// Whether the last character of a pattern is an escape character that is not escaped itself.
 fn ends_escaped(pattern: &str, escape: char) -> bool {
     pattern.chars().rev().take_while(|c| *c == escape).count() % 2 == 1
+}
+
+/// Whether a pattern matches the start of a text, and further text follows. As in PostgreSQL, the wildcards from
+/// a `%` to the end of the pattern may consume that text.
+#[cold]
+fn leaves_text(text: &str, pattern: &str, escape: Option<char>) -> Result<bool, SqlError> {
+    let (first, mut pattern) = next_part(pattern, escape);
+    let Some(mut rest) = first.strip_from(text) else { return Ok(false) };
+    let mut has_text = !rest.is_empty();
+    let budget = WorkBudget::begin();
+    while let Some(behind) = pattern {
+        let (part, next) = next_part(behind, escape);
+        let Some(found) = part.find_in(rest, &budget)? else { return Ok(false) };
+        let has_literal = match &part {
+            Part::Text(literal) => !literal.is_empty(),
+            Part::Wild(wanted) => wanted.iter().any(Option::is_some),
+        };
+        if has_literal {
+            has_text = !found.is_empty();
+        }
+        (rest, pattern) = (found, next);
+    }
+    Ok(has_text)
 }
 
 /// The part of a pattern between two `%`.

@@ -8,6 +8,7 @@
 //! PostgreSQL 15: `format_type.c`, `numerictypmodin`, `pg_type.dat`, `parse_coerce.c`.
 
 pub mod bounds;
+pub(crate) mod case;
 pub mod compound;
 pub mod datetime;
 pub mod dimensions;

@@ -4,6 +4,7 @@ use super::binder::{Binder, Typed};
 use super::call::{no_function, types_of};
 use super::collated::{KeyUse, nondeterministic};
 use super::collation::{check_collatable, oid_of, scalar};
+use super::comparable::LIKE_ESCAPE;
 use super::registry::{self, Candidate, Choice};
 use crate::catalog::collation::Collation;
 use crate::catalog::collation::{
@@ -27,6 +28,11 @@ fn change_case(value: Expr, function: u32, locale: &CollationDefinition) -> Expr
     let how = [Datum::Oid(function), Datum::Bool(locale.is_icu), Datum::Bool(locale.is_turkic())];
     let args = [value].into_iter().chain(how.map(Expr::constant)).collect();
     Expr::Call { function: FunctionId::CHANGE_CASE, args, ty: DataType::Text }
+}
+
+/// Whether a locale changes the case by other rules than C.UTF-8.
+fn has_own_case(locale: &CollationDefinition) -> bool {
+    locale.is_icu || locale.is_turkic()
 }
 
 fn change_ascii_case(value: Expr, function: u32) -> Expr {
@@ -157,17 +163,21 @@ impl Binder<'_> {
         };
         match (self.locale(collation, what)?, test) {
             (Some(locale), _) if !locale.is_deterministic => Err(nondeterministic(what)),
-            (locale, Expr::Like { expr, pattern, escape, negated, case_insensitive: true })
-                if locale.is_some_and(CollationDefinition::is_turkic)
-                    || self.has_ascii_case(collation) =>
+            (locale, Expr::Like { expr, mut pattern, escape, negated, case_insensitive: true })
+                if locale.is_some_and(has_own_case) || self.has_ascii_case(collation) =>
             {
+                // The escape character keeps its case, so it is replaced first.
+                if let Some(escape) = escape {
+                    let args = vec![*pattern, *escape];
+                    *pattern = Expr::Call { function: LIKE_ESCAPE, args, ty: DataType::Text };
+                }
                 let [expr, pattern] = [expr, pattern].map(|value| match locale {
-                    Some(locale) if locale.is_turkic() => {
+                    Some(locale) if has_own_case(locale) => {
                         Box::new(change_case(*value, LOWER, locale))
                     }
                     _ => Box::new(change_ascii_case(*value, LOWER)),
                 });
-                Ok(Expr::Like { expr, pattern, escape, negated, case_insensitive: false })
+                Ok(Expr::Like { expr, pattern, escape: None, negated, case_insensitive: false })
             }
             (_, test) => Ok(test),
         }

@@ -14,7 +14,7 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::datetime::Zone;
 
 /// The OID of `like_escape(text, text)`.
-const LIKE_ESCAPE: FunctionId = FunctionId(1637);
+pub(super) const LIKE_ESCAPE: FunctionId = FunctionId(1637);
 
 /// Returns the form of an expression. [`Expr::implies`] accepts it.
 pub(super) fn comparable(expr: &Expr) -> Expr {

@@ -10,6 +10,7 @@ use crate::plan::{Access, KeySearch};
 use shardforge_base::budget;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::FunctionId;
 
 /// The most ranges in a union. Complete keys of one index count as one.
 const RANGES_MAX: usize = 256;
@@ -197,7 +198,10 @@ fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
         .enumerate()
         .filter(|(_, descriptor)| descriptor.options.is_inverted)
         .find_map(|(index, descriptor)| {
-            let column = column_of(&over_keys(descriptor, operand))?;
+            let key_of = |operand| column_of(&over_keys(descriptor, operand));
+            let column = key_of(operand).or_else(|| {
+                key_of(without_lowering(operand)).filter(|_| matches!(condition, Expr::Like { .. }))
+            })?;
             let key =
                 descriptor.columns.iter().position(|key| usize::from(key.column) == column)?;
             let ty = descriptor.key_type(table, descriptor.columns[key].column);
@@ -214,4 +218,23 @@ fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
                 narrowing: vec![at],
             })
         })
+}
+
+/// Returns the operand of the conversion by which ILIKE applies a locale of ICU, and any other expression as it is.
+/// Trigrams ignore case, but not by the rules of Turkic languages.
+fn without_lowering(expr: &Expr) -> &Expr {
+    const LOWER: u32 = 870;
+    match expr {
+        Expr::Call { function: FunctionId::CHANGE_CASE, args, .. }
+            if let [
+                value,
+                Expr::Const(Datum::Oid(LOWER), _),
+                _,
+                Expr::Const(Datum::Bool(false), _),
+            ] = &args[..] =>
+        {
+            value
+        }
+        _ => expr,
+    }
 }

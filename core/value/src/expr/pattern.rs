@@ -23,6 +23,22 @@ pub(crate) fn escape_character(text: &str) -> Result<Option<char>, SqlError> {
     }
 }
 
+/// Returns the same pattern with the backslash as its escape character.
+pub(crate) fn with_backslash(pattern: &str, escape: Option<char>) -> String {
+    let mut out = String::new();
+    let mut is_escaped = false;
+    for c in pattern.chars() {
+        let escapes = !is_escaped && Some(c) == escape;
+        match c {
+            _ if escapes => out.push('\\'),
+            '\\' if !is_escaped => out.push_str(r"\\"),
+            _ => out.push(c),
+        }
+        is_escaped = escapes;
+    }
+    out
+}
+
 /// Whether a string matches a LIKE pattern.
 ///
 /// The parts between two `%` are searched for one after the other. Using the first occurrence of each leaves

@@ -12,6 +12,7 @@ use shardforge_base::error::SqlError;
 
 use super::regex_pattern::GroupRole;
 use crate::types::bounds::WorkBudget;
+use crate::types::case::lower_case;
 
 const STEPS_PER_UNIT: usize = 16;
 
@@ -146,7 +147,7 @@ impl Backtracker<'_> {
                 self.budget.spend((wanted.len() / STEPS_PER_UNIT) as u64)?;
                 let is_same = |candidate: &&str| {
                     *candidate == wanted
-                        || self.is_folded && candidate.to_lowercase() == wanted.to_lowercase()
+                        || self.is_folded && lower_case(candidate) == lower_case(wanted)
                 };
                 self.text.get(at..at + wanted.len()).filter(is_same).map(str::len)
             }

@@ -15,6 +15,7 @@ use super::tree::{CompareOp, Expr};
 use crate::datum::{Array, Datum};
 use crate::functions::{self, FunctionId};
 use crate::types::DataType;
+use crate::types::case::lower_case;
 use crate::types::padding::ignores_padding;
 use crate::types::record::compare;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -352,9 +353,12 @@ impl<'a> Evaluation<'a> {
                     },
                 };
                 if *case_insensitive {
-                    let string = string.to_lowercase();
-                    let pattern = pattern.to_lowercase();
-                    pattern::like_matches(&string, &pattern, escape)?
+                    // The escape character keeps its case, so it is replaced first.
+                    let pattern = match escape {
+                        Some('\\') => lower_case(pattern),
+                        _ => lower_case(&pattern::with_backslash(pattern, escape)),
+                    };
+                    pattern::like_matches(&lower_case(string), &pattern, Some('\\'))?
                 } else {
                     pattern::like_matches(string, pattern, escape)?
                 }

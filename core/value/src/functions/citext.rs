@@ -5,6 +5,7 @@ use shardforge_base::error::SqlError;
 use super::registry::{FunctionDef, Outcome, SetOutcome, call, call_id, call_set, candidates};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
+use crate::types::case::{lower_case, upper_case};
 use crate::types::compound::Compound;
 use crate::types::type_table::oid;
 
@@ -44,8 +45,8 @@ functions!(
         let args = as_texts(given);
         let string = args[0].clone();
         let part = args[1].get::<&str>()?;
-        let lower = Datum::text(&part.to_lowercase());
-        let upper = Datum::text(&part.to_uppercase());
+        let lower = Datum::text(&lower_case(part));
+        let upper = Datum::text(&upper_case(part));
         let plain = |args: &[Datum]| call(for_text(function, args), args, context);
         // `replace` and `split_part` ignore case by a regular expression that matches `part` literally.
         let escaped = part
@@ -53,7 +54,7 @@ functions!(
             .flat_map(|c| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c]));
         let pattern = Datum::text(&String::from_iter(escaped));
         match function.name {
-            "strpos" => plain(&[Datum::text(&string.get::<&str>()?.to_lowercase()), lower]),
+            "strpos" => plain(&[Datum::text(&lower_case(string.get()?)), lower]),
             "replace" => call_id(
                 REGEXP_REPLACE,
                 &[string, pattern, args[2].clone(), Datum::text("gi")],

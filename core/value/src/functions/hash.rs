@@ -11,6 +11,7 @@ use super::registry::{FunctionDef, Outcome};
 use crate::codec::{scalar_hash, seeded_hash};
 use crate::datum::Datum;
 use crate::types::DataType;
+use crate::types::case::lower_case;
 use crate::types::compound::range::{RangeValue, member_oid, subtype};
 use crate::types::compound::{Compound, hstore, position, simple};
 use crate::types::json::{self, Json};
@@ -208,7 +209,7 @@ impl TypeHasher {
                 seeded_hash(&[&[*family, *bits][..], address].concat(), self.seed)
             }
             (oid::PG_LSN | oid::XID8, _) => self.integer(position::of(value).cast_signed()),
-            (oid::CITEXT, _) => seeded_hash(value.text().to_lowercase().as_bytes(), self.seed),
+            (oid::CITEXT, _) => seeded_hash(lower_case(value.text()).as_bytes(), self.seed),
             (oid::HSTORE, _) => seeded_hash(&hstore::image(value), self.seed),
             (oid::TIMETZ, _) => {
                 self.integer(simple::local_time(value)) ^ self.integer(value.number(1))

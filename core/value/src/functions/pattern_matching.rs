@@ -9,9 +9,10 @@ use super::array::unnest;
 use super::registry::{Outcome, SetOutcome, int, invalid, text};
 use super::series::column;
 use crate::datum::Datum;
-use crate::expr::{Matches, Search, escape_character, like_matches, with_regex};
+use crate::expr::{Matches, Search, escape_character, like_matches, with_backslash, with_regex};
 use crate::types::DataType;
 use crate::types::bounds::{ArrayBuilder, check_size};
+use crate::types::case::lower_case;
 
 functions!(
     #[sql(850 textlike(TEXT, TEXT) -> BOOL as "~~", Immutable)]
@@ -253,18 +254,7 @@ functions!(
     /// `like_escape(pattern, escape)`: returns the same pattern of LIKE with the backslash as its escape character.
     #[sql(1637 like_escape(TEXT, TEXT) -> TEXT, Immutable)]
     fn like_escape(pattern: &str, escape: &str) -> Outcome {
-        let escape = escape_character(escape)?;
-        let mut out = String::new();
-        let mut is_escaped = false;
-        for c in pattern.chars() {
-            let escapes = !is_escaped && Some(c) == escape;
-            match c {
-                _ if escapes => out.push('\\'),
-                '\\' if !is_escaped => out.push_str(r"\\"),
-                _ => out.push(c),
-            }
-            is_escaped = escapes;
-        }
+        let out = with_backslash(pattern, escape_character(escape)?);
         check_size(out.len())?;
         text(out)
     }
@@ -327,7 +317,7 @@ functions!(
 );
 
 fn matches_folded(string: &str, pattern: &str) -> Result<bool, SqlError> {
-    like_matches(&string.to_lowercase(), &pattern.to_lowercase(), Some('\\'))
+    like_matches(&lower_case(string), &lower_case(pattern), Some('\\'))
 }
 
 /// Whether a regular expression matches a part of the string. With `fold`, it ignores case.

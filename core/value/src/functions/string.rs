@@ -7,6 +7,7 @@ use super::arguments::Padded;
 use super::registry::{Outcome, int, text};
 use crate::datum::Datum;
 use crate::types::bounds::check_size;
+use crate::types::case::{lower_case, lower_letter, upper_case, upper_letter};
 
 /// Number of bytes of a string that are processed character by character for one unit of work.
 const CHARACTERS_PER_UNIT: usize = 32;
@@ -39,9 +40,8 @@ functions!(
         if string.is_ascii() {
             return text(string.to_ascii_uppercase());
         }
-        // Each character is converted separately, because PostgreSQL's C library does not convert ß to SS.
         charge_characters(string);
-        text(string.chars().map(|c| single(c, c.to_uppercase())).collect::<String>())
+        text(upper_case(string))
     }
 
     #[sql(870 lower(TEXT) -> TEXT, Immutable)]
@@ -50,7 +50,7 @@ functions!(
             return text(string.to_ascii_lowercase());
         }
         charge_characters(string);
-        text(string.chars().map(|c| single(c, c.to_lowercase())).collect::<String>())
+        text(lower_case(string))
     }
 
     #[sql(872 initcap(TEXT) -> TEXT, Immutable)]
@@ -58,8 +58,7 @@ functions!(
         let mut inside = false;
         charge_characters(string);
         let mapped = string.chars().map(|c| {
-            let out =
-                if inside { single(c, c.to_lowercase()) } else { single(c, c.to_uppercase()) };
+            let out = if inside { lower_letter(c) } else { upper_letter(c) };
             inside = c.is_alphanumeric();
             out
         });
@@ -255,14 +254,6 @@ functions!(
 /// Charges the work of processing a string character by character.
 fn charge_characters(string: &str) {
     work::charge((string.len() / CHARACTERS_PER_UNIT) as u64);
-}
-
-/// Returns the character that a change of case has `mapped` `c` to, or `c` itself if the change gives several characters.
-fn single(c: char, mut mapped: impl Iterator<Item = char>) -> char {
-    match (mapped.next(), mapped.next()) {
-        (Some(one), None) => one,
-        _ => c, // not a single character
-    }
 }
 
 /// Converts the arguments of SQL's `substring` to a range of positions. `start` counts from 1, and `len` is

@@ -12,6 +12,7 @@ use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::bounds::WorkBudget;
+use crate::types::case::lower_case;
 use shardforge_base::error::sqlstate;
 
 /// The name and the default of a setting.
@@ -146,7 +147,7 @@ fn trigram_list(text: &str) -> Result<Vec<[char; 3]>, SqlError> {
 pub(crate) fn each_trigram(text: &str) -> Vec<[char; 3]> {
     let mut all = Vec::new();
     for word in
-        text.to_lowercase().split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty())
+        lower_case(text).split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty())
     {
         let mut last = [' '; 3];
         for c in word.chars().chain([' ']) {

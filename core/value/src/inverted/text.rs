@@ -44,7 +44,7 @@ fn required(query: &TextQuery) -> TermQuery {
     }
 }
 
-/// The lower case of sigma depends on its neighbours, which a part of a pattern lacks.
+/// With ICU, the lower case of sigma depends on its neighbours. So both forms have one term.
 fn trigram(letters: [char; 3]) -> Term {
     Term::new(b't', String::from_iter(letters).replace('ς', "σ").as_bytes())
 }
@@ -72,7 +72,8 @@ pub(super) fn trigram_query(
     let mut text = String::new();
     while let Some(next) = rest.next() {
         text.push(match next {
-            '%' | '_' => WILDCARD,
+            // ICU adds this dot to the lower case of `İ`.
+            '%' | '_' | '\u{307}' => WILDCARD,
             '\\' => rest.next()?,
             _ => next,
         });

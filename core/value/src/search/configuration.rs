@@ -149,14 +149,6 @@ impl TextConfiguration {
     }
 }
 
-/// Converts each character to lower case on its own, as the C library does.
-pub(crate) fn lower_case(word: &str) -> String {
-    match word.is_ascii() {
-        true => word.to_ascii_lowercase(),
-        false => word.chars().filter_map(|c| c.to_lowercase().next()).collect(),
-    }
-}
-
 /// Fails with 54000 if a document has too many bytes.
 pub(crate) fn check_length(bytes: usize) -> Result<(), SqlError> {
     if bytes <= DOCUMENT_BYTES_MAX {

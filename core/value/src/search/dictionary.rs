@@ -9,10 +9,11 @@ use std::sync::LazyLock;
 
 use rust_stemmers::{Algorithm, Stemmer};
 
-use super::configuration::{CLASSES, lower_case, object_oid};
+use super::configuration::{CLASSES, object_oid};
 use crate::codec::text::parse_bool;
 use crate::expr::EvalContext;
 use crate::functions::without_accents;
+use crate::types::case::lower_case;
 use crate::types::type_table::oid::REGDICTIONARY;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;

@@ -8,9 +8,9 @@ use shardforge_base::work;
 use super::Compound;
 use super::tsquery::{self, TextQuery};
 use crate::datum::Datum;
-use crate::search::configuration::lower_case;
 use crate::search::tokens::is_alphanumeric;
 use crate::types::bounds::WorkBudget;
+use crate::types::case::lower_case;
 use crate::types::type_table::oid;
 
 const LEVELS_MAX: usize = 65_535;

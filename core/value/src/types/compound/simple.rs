@@ -11,6 +11,7 @@ use crate::expr::EvalContext;
 use crate::search::configuration::{object_oid, object_value};
 use crate::types::DataType;
 use crate::types::bounds::check_size;
+use crate::types::case::lower_case;
 use crate::types::datetime::{parse_zoned_time, write_time};
 use crate::types::geometry::format::is_geometric;
 use crate::types::geometry::shape::Figure;
@@ -25,7 +26,7 @@ const OFFSET_END: i64 = 16 * 3_600;
 
 /// Creates a `citext`. It stores the text twice: in lower case for comparisons, and unchanged for output.
 pub(crate) fn citext(text: &str) -> Datum {
-    Compound::datum(oid::CITEXT, vec![Datum::text(&text.to_lowercase()), Datum::text(text)])
+    Compound::datum(oid::CITEXT, vec![Datum::text(&lower_case(text)), Datum::text(text)])
 }
 
 /// Parses binary digits, or hexadecimal ones after `x`, as a `bit` or `bit varying`. The value stores a text of zeros and ones.

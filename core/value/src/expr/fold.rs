@@ -74,7 +74,8 @@ fn is_machine_number(expr: &Expr) -> bool {
     matches!(expr, Expr::Const(Int2(_) | Int4(_) | Int8(_) | Float4(_) | Float8(_), _))
 }
 
-/// Removes parts of `AND` and `OR` that do not affect the result.
+/// Removes parts of `AND` and `OR` that do not affect the result. Tests of parameters become the first parts, because
+/// a cached statement has them in the place of its literals.
 fn simplify(expr: &mut Expr) {
     let (parts, decisive) = match expr {
         Expr::And(parts) => (parts, false),
@@ -85,17 +86,34 @@ fn simplify(expr: &mut Expr) {
         Expr::Const(Datum::Bool(found), _) => *found == value,
         _ => false, // not a constant
     };
-    if parts.first().is_some_and(|first| is(first, decisive)) {
+    if parts.iter().any(|part| is(part, decisive)) {
         *expr = Expr::Const(Datum::Bool(decisive), DataType::Bool);
         return;
     }
     parts.retain(|part| !is(part, !decisive));
+    if parts.iter().skip(1).any(tests_parameters) {
+        let (first, rest): (Vec<_>, _) = parts.drain(..).partition(tests_parameters);
+        parts.extend(first.into_iter().chain(rest));
+    }
     if parts.is_empty() {
         *expr = Expr::Const(Datum::Bool(!decisive), DataType::Bool);
     } else if parts.len() == 1
         && let Some(only) = parts.pop()
     {
         *expr = only;
+    }
+}
+
+/// Whether an expression only compares parameters and constants. It cannot fail then.
+fn tests_parameters(expr: &Expr) -> bool {
+    match expr {
+        Expr::Param(_) | Expr::Const(..) => true,
+        Expr::Compare { .. }
+        | Expr::IsNull { .. }
+        | Expr::IsBool { .. }
+        | Expr::InList { .. }
+        | Expr::Not(_) => expr.each_child().all(tests_parameters),
+        _ => false, // may read a row, or fail
     }
 }
 

@@ -121,6 +121,11 @@ pub fn cast(
             Some(fit_string(to, &text, explicit)?)
         }
         (Datum::Bool(value), DataType::Int4) => Some(Datum::Int4(i32::from(*value))),
+        // `oid` and `integer` have the same bits. A `bigint` must be in the range.
+        (Datum::Oid(value), DataType::Int4) => Some(Datum::Int4(value.cast_signed())),
+        (Datum::Int8(..0), _) if *to == DataType::Oid || to.names_objects() => {
+            return Err(out_of_range("OID"));
+        }
         (Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) | Datum::Oid(_), _) => {
             datum.as_i64().map_or(Ok(None), |value| cast_integer(value, to))?
         }
@@ -182,6 +187,11 @@ fn cast_text(
         DataType::Array(_) if to.contains_names() => {
             let names = DataType::array_of(DataType::Text);
             cast(&parse_text(&names, text, &context.moment())?, &names, to, explicit, context)
+        }
+        // Only an explicit cast truncates the elements.
+        DataType::Array(element) if explicit && element.typmod() != -1 => {
+            let whole = DataType::array_of(element.without_modifier());
+            cast(&parse_text(&whole, text, &context.moment())?, &whole, to, true, context)
         }
         _ => parse_text(to, text, &context.moment()),
     }

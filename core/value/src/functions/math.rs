@@ -51,7 +51,7 @@ functions!(
 
     #[sql(2310 sign(FLOAT8) -> FLOAT8, Immutable)]
     fn sign_f(x: f64) -> Outcome {
-        float(if x == 0.0 || x.is_nan() { x } else { x.signum() }, x.is_finite())
+        Ok(Datum::Float8(if x == 0.0 || x.is_nan() { 0.0 } else { x.signum() }))
     }
 
     #[sql(230 dsqrt(FLOAT8) -> FLOAT8 as "|/", Immutable)]

@@ -109,8 +109,7 @@ impl EnumType {
     ///
     /// # Errors
     ///
-    /// 54000 if there is no place left. This takes 40 labels that are each added next to the previous one, between two
-    /// others.
+    /// 54000 if there is no place left. This takes up to 40 labels that are each added between the two previous ones.
     pub fn place_at(&self, at: usize) -> Result<u64, SqlError> {
         let before = at.checked_sub(1).and_then(|at| self.labels.get(at)).map(|label| label.place);
         let after = self.labels.get(at).map(|label| label.place);
@@ -119,7 +118,14 @@ impl EnumType {
             (Some(before), None) => before.checked_add(DISTANCE),
             (None, Some(after)) => after.checked_sub(DISTANCE),
             (Some(before), Some(after)) => {
-                Some(before + (after - before) / 2).filter(|place| before < *place)
+                // Labels are often added one after the other at the same neighbour. Each of such a series takes a
+                // smaller share of the gap, so `n` of them leave `1 / (n + 1)` of it. Newer labels have higher OIDs.
+                let (low, high) = self.labels.split_at(at);
+                let rising = low.iter().rev().take_while(|label| high[0].oid < label.oid).count();
+                let falling = high.iter().take_while(|label| low[at - 1].oid < label.oid).count();
+                let step = ((after - before) / (1 + rising.max(falling).max(1) as u64)).max(1);
+                Some(if falling == 0 { before + step } else { after - step })
+                    .filter(|_| 1 < after - before)
             }
         };
         place.ok_or_else(|| {
@@ -177,7 +183,7 @@ mod tests {
 
     fn add(ty: &mut EnumType, at: usize, text: &str) {
         let place = ty.place_at(at).unwrap();
-        ty.labels.insert(at, EnumLabel { oid: 0, place, text: text.into() });
+        ty.labels.insert(at, EnumLabel { oid: ty.labels.len() as u32, place, text: text.into() });
     }
 
     #[test]
@@ -201,10 +207,11 @@ mod tests {
         let mut ty = EnumType::default();
         add(&mut ty, 0, "first");
         add(&mut ty, 1, "last");
-        for number in 0..40 {
-            add(&mut ty, 1, &number.to_string());
-        }
-        assert_eq!(ty.place_at(1).unwrap_err().state, sqlstate::PROGRAM_LIMIT_EXCEEDED);
+        let error = (0..=40).find_map(|number: usize| {
+            let at = 1 + number / 2;
+            ty.place_at(at).map(|_| add(&mut ty, at, &number.to_string())).err()
+        });
+        assert_eq!(error.unwrap().state, sqlstate::PROGRAM_LIMIT_EXCEEDED);
         assert!(ty.place_at(0).is_ok() && ty.place_at(ty.labels.len()).is_ok());
     }
 }

@@ -10,9 +10,9 @@ use crate::cursor::Cursor;
 use crate::error::too_complex;
 
 /// Maximum number of operators in one chain. AND and OR do not count, because the tree represents them as flat lists.
-pub(crate) const OPERATOR_DEPTH_MAX: usize = limit::OPERATOR_CHAIN_MAX / 16;
+pub(crate) const OPERATOR_DEPTH_MAX: usize = limit::OPERATOR_CHAIN_MAX;
 /// Maximum number of levels of a tree.
-const HEIGHT_MAX: usize = limit::NESTING_MAX * OPERATOR_DEPTH_MAX;
+const HEIGHT_MAX: usize = 8 * OPERATOR_DEPTH_MAX;
 /// Maximum number of subtrees within each other. A subquery takes up to four.
 pub(crate) const RECURSION_MAX: usize = 5 * limit::NESTING_MAX;
 

@@ -21,7 +21,7 @@ use shardforge_base::limit;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{
-    ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, RowOutput, UpdatePlan,
+    ChangeSource, DeletePlan, InsertPlan, MergePlan, PhysicalPlan, PlanRoot, RowOutput, UpdatePlan,
 };
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::table_access::TableAccess;
@@ -390,17 +390,21 @@ async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Chan
         PlanRoot::Delete(DeletePlan { source: ChangeSource::Join(source), returning }) => {
             ("DELETE", (&source.table, &source.plan, source.first), returning)
         }
+        PlanRoot::Merge(MergePlan { source, returning, .. }) => {
+            ("MERGE", (&source.table, &source.plan, source.first), returning)
+        }
         _ => unreachable!("the binder makes no other change of a view"),
     };
     run.context.open.check_writable_in(&view.schema, verb.trim_end_matches(" 0"))?;
-    let (event, assignments) = root.events()[0];
     let columns = first..first + view.columns.len();
     let mut changed = Changed::default();
     let access = TableAccess::new(Rc::clone(view));
-    let given = Vec::from_iter(
-        assigned_columns(assignments, first).filter_map(|(at, is_given)| is_given.then_some(at)),
-    );
     for mut wide in collect(&mut build(plan), run).await? {
+        let Some((event, assignments)) = change_of(root, &wide, run).await? else { continue };
+        let given = Vec::from_iter(
+            assigned_columns(assignments, first)
+                .filter_map(|(at, is_given)| is_given.then_some(at)),
+        );
         // Compute the new row from the old one and the assignments.
         let old = &wide[columns.clone()];
         let mut new = old.to_vec();
@@ -420,4 +424,20 @@ async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Chan
         }
     }
     Ok((verb, changed))
+}
+
+/// Returns the event and the assignments for a row of the plan that changes a view, or `None` if MERGE skips the row.
+async fn change_of<'a>(
+    root: &'a PlanRoot,
+    wide: &[Datum],
+    run: &PlanState,
+) -> Result<Option<(u8, &'a [(usize, Expr)])>, SqlError> {
+    let PlanRoot::Merge(merge) = root else { return Ok(root.events().first().copied()) };
+    let is_matched = !wide[merge.source.first + merge.source.table.columns.len()].is_null();
+    for action in merge.actions.iter().filter(|action| action.matched == is_matched) {
+        if run.passes(action.condition.as_ref(), wide).await? {
+            return Ok(action.event.map(|event| (event, &action.values[..])));
+        }
+    }
+    Ok(None)
 }

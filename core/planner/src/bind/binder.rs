@@ -109,6 +109,8 @@ pub(super) struct Level {
     pub(super) clause: Clause,
     /// In RETURNING: the positions of the first column of the target and of its stamp.
     pub(super) returned: Option<(usize, usize)>,
+    /// In RETURNING of a MERGE: the positions of the columns that are null without an old row, and without a new one.
+    pub(super) merged_versions: Option<[usize; 2]>,
     /// Values of outer rows that this level reads: (slot, value over the row of the next outer level).
     pub(super) captures: Vec<(usize, Expr)>,
     /// Subqueries in the expressions of this level, which refer to them by their position here.
@@ -147,6 +149,7 @@ impl Level {
             targets: Vec::new(),
             clause: Clause::Select,
             returned: None,
+            merged_versions: None,
             captures: Vec::new(),
             subqueries: Vec::new(),
             subquery_sources: Vec::new(),

@@ -317,7 +317,8 @@ impl Binder<'_> {
         let checks = std::mem::take(&mut self.target.checks);
         let first = self.target.first;
         let reads_versions =
-            self.level().named.iter().any(|entry| entry.0 == width) || !versions.is_empty();
+            self.level().named.iter().any(|entry| (width..COMPUTED_BASE).contains(&entry.0))
+                || !versions.is_empty();
         let output = RowOutput {
             versions: reads_versions.then_some(width),
             values: has_values.then_some(exprs),

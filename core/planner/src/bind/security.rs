@@ -104,6 +104,12 @@ impl Binder<'_> {
         (object, role)
     }
 
+    /// Requires the privilege to read the target of a MERGE. Returns the condition for its visible rows.
+    pub(super) fn protect_matched(&mut self) -> Result<Option<Expr>, SqlError> {
+        let (target, role) = self.require_target(privilege::SELECT);
+        self.policies(target, role, privilege::SELECT, 0).map(joined)
+    }
+
     /// Requires a privilege on a column of the target. `place` is its position in the named relation, if the statement
     /// names it. A view can show one column twice, with different privileges.
     pub(super) fn require_column(

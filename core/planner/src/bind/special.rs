@@ -102,6 +102,7 @@ impl Binder<'_> {
     ) -> Result<Option<Typed>, SqlError> {
         match (name, args) {
             ("grouping", _) => self.grouping(args, position).map(Some),
+            ("merge_action", []) => self.action_name(position).map(Some),
             ("coalesce", [_, ..]) => {
                 let values = self.without_sets("COALESCE", |binder| {
                     args.iter().map(|a| binder.expr(a)).collect::<Result<Vec<_>, _>>()

@@ -1,4 +1,4 @@
-//! The target of INSERT, UPDATE and DELETE: a table, and the views through which the statement names it.
+//! The target of INSERT, UPDATE, DELETE and MERGE: a table, and the views through which the statement names it.
 
 use super::binder::{Binder, COMPUTED_BASE};
 use super::names::Relation;
@@ -37,6 +37,8 @@ pub(super) struct TargetPart {
     pub(super) former: Option<Box<super::routine_body::FormerTarget>>,
     /// While RETURNING of an UPDATE is bound: its level, and the position of the id of the row.
     pub(super) updated: Option<(usize, usize)>,
+    /// Whether the statement is a MERGE.
+    pub(super) is_merge: bool,
 }
 
 /// A view that only selects from one relation.
@@ -173,6 +175,7 @@ impl TargetPart {
 
     /// Returns the table's ordinal for such a position. Fails with 0A000 for a computed column. `verb` is for the message.
     pub(super) fn ordinal(&self, position: usize, verb: &str) -> Result<usize, SqlError> {
+        let verb = if self.is_merge { "merge into" } else { verb };
         self.views.iter().try_fold(position, |at, target_view| {
             target_view.below[at].ok_or_else(|| target_view.not_updatable(at, verb))
         })

@@ -33,11 +33,14 @@ struct ViewSelection {
 /// A result, or the words after "Views" that state why a view cannot be changed.
 type Updatable<T> = Result<T, &'static str>;
 
+/// Marks the events of the actions of a MERGE. It is no bit of `TriggerKind`.
+pub(super) const MERGE: u8 = 1 << 7;
+
 const NOT_SINGLE: &str = "that do not select from a single table or view";
 
 impl Binder<'_> {
     /// Makes a view the target of an event, and returns its table. `reads` is whether the statement may read its columns.
-    /// `event` is INSERT, UPDATE or DELETE of `TriggerKind`. With 0, no trigger applies.
+    /// `event` is INSERT, UPDATE or DELETE of `TriggerKind`. With 0, no trigger applies. With [`MERGE`] it can have several of them.
     pub(super) fn target_view(
         &mut self,
         mut view: Rc<ViewDescriptor>,
@@ -50,12 +53,18 @@ impl Binder<'_> {
 
         // Descend through the views to a table, or to a view with an INSTEAD OF trigger.
         let table = loop {
-            if view.settings.replaces(event) {
+            let replaced = replaced_events(&view);
+            // A MERGE that only has DO NOTHING takes a view with any such trigger.
+            let left = event & !MERGE & !replaced;
+            if event != 0 && replaced != 0 && left == 0 {
                 break Rc::new(view_as_table(target.instead.insert(view), self.names)?);
             }
             let selection = self
                 .view_selection(&view, event, reads)?
-                .map_err(|reason| refused(&view, event, reason))?;
+                .map_err(|reason| refused(&view, event & !replaced, reason))?;
+            if event & replaced != 0 {
+                return Err(partly_replaced(&view));
+            }
             let option = view.settings.option("check_option");
             cascades |= option == Some("cascaded");
             let oid = selection.relation.oid();
@@ -266,15 +275,31 @@ fn sentence(reason: &str) -> String {
     format!("Views {reason} are not automatically updatable.")
 }
 
+/// Returns the events for which a view has an INSTEAD OF trigger.
+fn replaced_events(view: &ViewDescriptor) -> u8 {
+    let events = [TriggerKind::INSERT, TriggerKind::UPDATE, TriggerKind::DELETE];
+    events.into_iter().filter(|event| view.settings.replaces(*event)).sum()
+}
+
+fn partly_replaced(view: &ViewDescriptor) -> SqlError {
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, format!("cannot merge into view \"{}\"", view.name))
+        .detail("MERGE is not supported for views with INSTEAD OF triggers for some actions but not all.")
+        .hint("To enable merging into the view, either provide a full set of INSTEAD OF triggers or drop the existing INSTEAD OF triggers.")
+}
+
 fn refused(view: &ViewDescriptor, event: u8, reason: &str) -> SqlError {
-    let (verb, doing, word) = match event {
-        TriggerKind::INSERT => ("insert into", "inserting into", "INSERT"),
-        TriggerKind::UPDATE => ("update", "updating", "UPDATE"),
+    let (verb, doing, word) = match TriggerKind(event) {
+        events if events.has(TriggerKind::UPDATE) => ("update", "updating", "UPDATE"),
+        events if events.has(TriggerKind::INSERT) => ("insert into", "inserting into", "INSERT"),
         _ => ("delete from", "deleting from", "DELETE"),
     };
-    let hint = format!(
-        "To enable {doing} the view, provide an INSTEAD OF {word} trigger or an unconditional ON {word} DO INSTEAD rule."
-    );
+    let hint = if event & MERGE == 0 {
+        format!(
+            "To enable {doing} the view, provide an INSTEAD OF {word} trigger or an unconditional ON {word} DO INSTEAD rule."
+        )
+    } else {
+        format!("To enable {doing} the view using MERGE, provide an INSTEAD OF {word} trigger.")
+    };
     SqlError::new(
         sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
         format!("cannot {verb} view \"{}\"", view.name),

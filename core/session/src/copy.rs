@@ -16,12 +16,13 @@ use shardforge_ddl as ddl;
 use shardforge_execute::copy::read::{self, CopyIn};
 use shardforge_execute::copy::write::CopyOut;
 use shardforge_execute::cursor::{Cursor, Fetched};
-use shardforge_execute::planned::Planned;
+use shardforge_execute::planned::{PlanFacts, Planned};
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{
     Copy, CopyFormat, CopySource, Distinct, Expr, ExprKind, Name, ObjectName, Query, Select,
-    SelectItem, SetBody, Statement, TableRef,
+    SelectItem, SetBody, Statement, TableRef, TriggerKind,
 };
+use shardforge_planner::bind::{Names, Relation, view_as_table};
 use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -85,9 +86,13 @@ impl Session {
         columns: &[Name],
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
-        let table =
-            ddl::used_table(context, name, TableUse::Write, privilege::INSERT, context.facts.wait)
-                .await?;
+        let wait = context.facts.wait;
+        let table = match target_view(name, context).await? {
+            Some(view) => view,
+            None => {
+                ddl::used_table(context, name, TableUse::Write, privilege::INSERT, wait).await?
+            }
+        };
         let table = with_referenced(table, context).await?;
         let catalog = context.catalog()?;
         let oid = table.oid;
@@ -246,6 +251,31 @@ fn select_columns<'a>(
         windows: Vec::new(),
     };
     Statement::Query(Box::new(Query::of(SetBody::Select(Box::new(select)))))
+}
+
+/// Returns the view with a name in the form of a table, or `None` if the name is that of no view.
+///
+/// # Errors
+///
+/// 42501 without the privilege INSERT, and 42809 without an INSTEAD OF INSERT trigger.
+async fn target_view(
+    name: &ObjectName,
+    context: &ExecContext,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
+    let facts = PlanFacts::of(context).await?;
+    let schema = name.schema().map(|schema| schema.text.as_str());
+    let Some(Relation::UserView(view)) = facts.relation(schema, &name.name().text) else {
+        return Ok(None);
+    };
+    facts.use_schema(&view.schema)?;
+    context.authorize(&facts.catalog, Operation::AnyColumn(privilege::INSERT), view.oid)?;
+    context.check_session(&facts.catalog, view.oid)?;
+    if !view.settings.replaces(TriggerKind::INSERT) {
+        let message = format!("cannot copy to view \"{}\"", view.name);
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+            .hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger."));
+    }
+    Ok(Some(Rc::new(view_as_table(&view, &facts)?)))
 }
 
 /// Registers the tables to which a table refers, because COPY cannot wait for them and begin again. Returns its newest descriptor.

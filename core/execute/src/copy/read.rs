@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::binary::{self, RowReader, TextColumns};
 use super::format::{self, Fields, Splitter};
 use super::parallel::{ParallelRecords, field_value};
+use crate::constraints::restrict_for_triggers;
 use crate::evaluator::Evaluator;
 use crate::foreign_key;
 use crate::planned::PlanFacts;
@@ -41,6 +42,8 @@ const DECODED_BYTES_MAX: usize = 64 << 10;
 pub struct CopyIn<'a> {
     context: &'a Rc<ExecContext>,
     table: Rc<TableDescriptor>,
+    /// Set if `table` stands for a view with an INSTEAD OF trigger.
+    view: Option<Rc<TableAccess>>,
     /// Ordinals of the columns, in the order of the fields.
     columns: Vec<usize>,
     defaults: DefaultValues,
@@ -105,6 +108,8 @@ impl<'a> CopyIn<'a> {
             context,
         )
         .await?;
+        let is_view = table.triggers.iter().any(|trigger| trigger.kind.has(TriggerKind::INSTEAD));
+        let view = is_view.then(|| Rc::clone(&access));
         let writer = TableWriter::for_insert(context, access).for_many_rows();
         let splitter = Splitter::new(options.clone());
         let skip_header = options.header;
@@ -117,6 +122,7 @@ impl<'a> CopyIn<'a> {
         Ok(Self {
             context,
             table,
+            view,
             columns,
             defaults,
             options,
@@ -326,7 +332,7 @@ impl<'a> CopyIn<'a> {
         if let Some(reader) = &self.binary {
             let mut row = self.binary_row(&reader.texts, line, record)?;
             self.defaults.fill(&mut row).await?;
-            if self.is_wanted(&row).await? && self.writer.complete(&mut row).await? {
+            if self.is_wanted(&row).await? && self.complete(&mut row).await? {
                 let inserted = self.writer.insert(&row).await;
                 inserted.map_err(|error| in_line(error, &self.table.name, line, None))?;
                 self.rows += 1;
@@ -337,7 +343,7 @@ impl<'a> CopyIn<'a> {
         let fields = format::fields(record, &self.options)
             .map_err(|error| in_line(error, &self.table.name, line, None))?;
         let mut row = self.row(fields, line, &shown).await?;
-        if self.is_wanted(&row).await? && self.writer.complete(&mut row).await? {
+        if self.is_wanted(&row).await? && self.complete(&mut row).await? {
             self.writer
                 .insert(&row)
                 .await
@@ -345,6 +351,17 @@ impl<'a> CopyIn<'a> {
             self.rows += 1;
         }
         Ok(())
+    }
+
+    /// Prepares a row for the writer. Returns false if a trigger skips it, or inserts it in the place of a view.
+    async fn complete(&mut self, row: &mut Vec<Datum>) -> Result<bool, SqlError> {
+        let Some(view) = &self.view else { return self.writer.complete(row).await };
+        Box::pin(restrict_for_triggers(view, self.context, row, None)).await?;
+        let kind = TriggerKind::INSERT | TriggerKind::ROW;
+        let is_counted =
+            trigger::fire(&self.table, kind, &[], None, Some(row), self.context).await?;
+        self.rows += u64::from(is_counted);
+        Ok(false)
     }
 
     fn binary_row(

@@ -1,6 +1,8 @@
-//! Replaces the only reference to a WITH query over a large table by that query, so that other rules apply to it.
+//! Replaces the only reference to a WITH query by that query, so that other rules apply to it. They matter for a large table,
+//! and for values that can fail.
 
 use super::Planning;
+use super::postpone::has_late_values;
 use crate::plan::LogicalPlan;
 use shardforge_value::expr::Expr;
 
@@ -13,7 +15,7 @@ pub(super) fn inline_ctes(
     ctes: &mut [LogicalPlan],
     planning: &Planning<'_>,
 ) {
-    if ctes.is_empty() || !ctes.iter().any(|cte| planning.is_large(cte)) {
+    if !ctes.iter().any(|cte| has_late_values(cte) || planning.is_large(cte)) {
         return;
     }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use super::estimate::UNKNOWN_ROWS;
 use super::join_order::reordered;
 use super::order::{self, Wanted};
+use super::postpone::postponed;
 use super::{Planning, conjuncts, decorrelate, ends, initial, outer_join};
 use crate::bind::SLOT_BASE;
 use crate::plan::{
@@ -105,6 +106,11 @@ impl<'a> Lowering<'a> {
         budget::steps(1 + needed.len() / 64);
         if let LogicalPlan::Join { .. } = plan {
             outer_join::simplify(&mut plan, &conjuncts, &needed);
+        }
+        if matches!(plan, LogicalPlan::Join { .. } | LogicalPlan::Apply { .. })
+            && let Some(exprs) = postponed(&mut plan, &conjuncts)
+        {
+            return self.project(plan, exprs, conjuncts, &needed);
         }
         let is_join = matches!(plan, LogicalPlan::Join { .. });
         is_join

@@ -32,6 +32,7 @@ mod parameterized;
 mod parameters;
 mod partitions;
 mod planning;
+mod postpone;
 mod push_down;
 mod range_join;
 mod renumber;

@@ -405,6 +405,7 @@ fn sequence() -> SequenceDescriptor {
         owner: 10,
         ty: DataType::Int8,
         start: 1,
+        initial: None,
         increment: -1,
         min: i64::MIN,
         max: i64::MAX,

@@ -40,6 +40,23 @@ fn setval_takes_effect_on_all_nodes_at_once() {
 }
 
 #[test]
+fn only_the_node_with_the_last_block_takes_its_rest_back() {
+    let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
+    world.init();
+    let one = Remote::of(&mut world);
+    let two = Remote::of(&mut world);
+    let next = "SELECT nextval('s')";
+    value(&mut world, &one, "CREATE SEQUENCE s; CREATE SEQUENCE short MAXVALUE 10");
+    assert_eq!(value(&mut world, &one, next), "1");
+    assert_eq!(value(&mut world, &two, next), "65");
+    value(&mut world, &one, "ALTER SEQUENCE s CACHE 1");
+    assert_eq!(value(&mut world, &two, next), "66");
+    assert_eq!(value(&mut world, &one, next), "130");
+    assert_eq!(value(&mut world, &one, "SELECT nextval('short')"), "1");
+    assert_eq!(value(&mut world, &two, "SELECT nextval('short')"), "2");
+}
+
+#[test]
 fn a_busy_sequence_reserves_larger_blocks_unless_it_is_short() {
     for (ty, next) in [("bigint", "4033"), ("smallint", "2049")] {
         let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());

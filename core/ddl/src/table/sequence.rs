@@ -116,6 +116,8 @@ pub(crate) async fn change(
 ) -> Result<(), SqlError> {
     let mut new = (*locked.value).clone();
     apply(options, &mut new, false, context).await?;
+    let old = &*locked.value;
+    new.initial = old.initial.or(Some(old.start).filter(|start| *start != new.start));
 
     // OWNED BY cannot move the sequence of an identity column.
     if let Some(owner) = &options.owned_by {
@@ -127,28 +129,36 @@ pub(crate) async fn change(
         }
         new.owned_by = owner_column(owner.as_ref(), &new.schema, context).await?;
     }
-    // The nodes drop the values that they have reserved.
+    // The nodes stop drawing the values that they have reserved.
     new.sets = new.sets.wrapping_add(1);
-    context.open.altered_sequence(new.oid);
+    context.open.altered_sequence(new.oid, new.sets);
     let new = Rc::new(new);
     rows::replace(&context.open.txn, locked, &*new).await?;
 
-    // RESTART without a value returns to the start value.
-    if let Some(value) = options.restart {
-        let value = value.unwrap_or(new.start);
-        if value < new.min || new.max < value {
-            let (word, name, bound) = match value < new.min {
-                true => ("less", "MINVALUE", new.min),
-                false => ("greater", "MAXVALUE", new.max),
-            };
-            let message = format!("RESTART value ({value}) cannot be {word} than {name} ({bound})");
-            return Err(invalid(message));
-        }
+    // RESTART without a value returns to the start value. An earlier one of this transaction gets the new options.
+    let restart = options.restart.map(|value| (value.unwrap_or(new.start), false));
+    if let Some((value, is_called)) = restart.or_else(|| context.open.restarted_state(new.oid)) {
+        check_value(&new, value)?;
         context.open.restart_sequence(Rc::clone(&new));
-        context.open.set_restarted(new.oid, value, false);
+        context.open.set_restarted(new.oid, value, is_called);
+    } else if old.min < new.min || new.max < old.max {
+        let services = &context.services;
+        let (value, _) =
+            services.common.numbers.state(&services.source, &context.open.txn, old).await?;
+        check_value(&new, value)?;
     }
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Fails with 22023 if the position of a sequence is outside of its bounds.
+fn check_value(sequence: &SequenceDescriptor, value: i64) -> Result<(), SqlError> {
+    let (word, name, bound) = match value {
+        _ if value < sequence.min => ("less", "MINVALUE", sequence.min),
+        _ if sequence.max < value => ("greater", "MAXVALUE", sequence.max),
+        _ => return Ok(()),
+    };
+    Err(invalid(format!("RESTART value ({value}) cannot be {word} than {name} ({bound})")))
 }
 
 /// Returns the table with the identity column to which a sequence belongs.
@@ -248,6 +258,7 @@ pub(crate) fn with_defaults(
         owner: context.facts.user.oid,
         ty: ty.clone(),
         start: 1,
+        initial: None,
         increment: 1,
         min: 1,
         max: largest(ty),

@@ -486,6 +486,9 @@ pub struct SequenceDescriptor {
     pub ty: DataType,
     /// First value.
     pub start: i64,
+    /// The former `start`, if ALTER SEQUENCE has changed that. A sequence that was never used still begins with it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub initial: Option<i64>,
     /// Difference between two consecutive values; not zero.
     pub increment: i64,
     /// Least value.

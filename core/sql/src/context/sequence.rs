@@ -142,7 +142,10 @@ async fn state(
     context.begin_unrepeatable_wait().await;
     let services = &context.services;
     let txn = &context.open.txn;
-    let (last, is_called) = services.common.numbers.state(&services.source, txn, sequence).await?;
+    let (last, is_called) = match context.open.restarted_state(sequence.oid) {
+        Some(state) => state,
+        None => services.common.numbers.state(&services.source, txn, sequence).await?,
+    };
     if call == SequenceCall::LastUsed {
         return Ok(if is_called { Datum::Int8(last) } else { Datum::Null });
     }

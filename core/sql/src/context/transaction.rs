@@ -75,7 +75,7 @@ pub struct OpenTransaction {
     bulk_keys: RefCell<BulkKeys>,
     undo_numbers: RefCell<Vec<u32>>,
     /// The sequences whose reserved values are valid only if the changes of this transaction are committed.
-    altered_sequences: RefCell<Vec<u32>>,
+    altered_sequences: RefCell<Vec<(u32, u32)>>,
     new_sequences: RefCell<BTreeSet<u32>>,
     /// Sequences that this transaction restarts, by oid.
     restarted: RefCell<BTreeMap<u32, Restarted>>,
@@ -405,17 +405,22 @@ impl OpenTransaction {
         restarted.get_mut(&oid).map(|sequence| sequence.set(value, called)).is_some()
     }
 
-    /// Records that this transaction changes the options of a sequence.
-    pub fn altered_sequence(&self, oid: u32) {
-        self.altered_sequences.borrow_mut().push(oid);
+    /// Returns the last value of a sequence that this transaction restarts and whether it was used, and `None` for other sequences.
+    pub fn restarted_state(&self, oid: u32) -> Option<(i64, bool)> {
+        self.restarted.borrow().get(&oid).map(Restarted::state)
+    }
+
+    /// Records that this transaction changes the options of a sequence. `sets` is that of its new descriptor.
+    pub fn altered_sequence(&self, oid: u32, sets: u32) {
+        self.altered_sequences.borrow_mut().push((oid, sets));
     }
 
     /// Drops the values that were reserved with uncommitted options. They would outlast the next `setval` at another node.
     /// The first `kept` changes remain.
     fn drop_uncommitted_values(&self, services: &Services, kept: usize) {
         let mut altered = self.altered_sequences.borrow_mut();
-        for oid in altered.iter().skip(kept) {
-            services.common.numbers.forget(*oid);
+        for (oid, sets) in altered.iter().skip(kept) {
+            services.common.numbers.forget_since(*oid, *sets);
         }
         altered.truncate(kept);
     }

@@ -241,6 +241,7 @@ impl Definition {
                     name: unnamed,
                     owner: 0,
                     sets: 0,
+                    initial: None,
                     ..sequence.clone()
                 };
                 let item = names.item("sequence", sequence.database, &name, Some(sequence.owner));

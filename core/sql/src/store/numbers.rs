@@ -4,7 +4,8 @@
 //! rolled back: an aborted statement, a dropped session or a crash leaves a gap, as in PostgreSQL.
 //!
 //! `setval` changes the sequence's descriptor, and with it the catalog's version. So every node sees with its
-//! next statement that its block is out of date.
+//! next statement that its block is out of date. So does ALTER SEQUENCE. If the sequence still stands at the end of
+//! that block, the node continues after the last value that it has used.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -50,6 +51,9 @@ struct Block {
     next: i64,
     increment: i64,
     left: i64,
+    /// The value that was drawn last, and the last one of the block.
+    drawn: i64,
+    last: i64,
     /// [`SequenceDescriptor::sets`] when the block was reserved.
     sets: u32,
     /// Its first size, and the time at which it was reserved.
@@ -66,9 +70,59 @@ impl Block {
 
     fn draw(&mut self) -> i64 {
         let value = self.next;
+        self.drawn = value;
         self.left -= 1;
         self.next = value.saturating_add(self.increment);
         value
+    }
+}
+
+/// The stored state of a sequence.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Position {
+    value: i64,
+    /// Whether `value` may have been used. Otherwise it is the next one.
+    is_called: bool,
+    /// [`Block::sets`], if `value` is the last one of a block.
+    block: Option<u32>,
+}
+
+impl Position {
+    fn new(value: i64, is_called: bool) -> Self {
+        Self { value, is_called, block: None }
+    }
+
+    /// Returns the position in the row of a sequence, which has none before its first use. Returns `None` for a damaged row.
+    fn decode(sequence: &SequenceDescriptor, row: Option<&Bytes>) -> Option<Self> {
+        let Some(row) = row else {
+            return Some(Self::new(sequence.initial.unwrap_or(sequence.start), false));
+        };
+        let (value, rest) = row.split_first_chunk()?;
+        let block = rest.last_chunk().copied().map(u32::from_be_bytes);
+        Some(Self { value: i64::from_be_bytes(*value), is_called: !rest.is_empty(), block })
+    }
+
+    fn encode(self) -> Bytes {
+        let called = self.is_called.then_some(1);
+        let block = self.block.into_iter().flat_map(u32::to_be_bytes);
+        self.value.to_be_bytes().into_iter().chain(called).chain(block).collect()
+    }
+
+    /// Returns the position after the last value of a block.
+    fn after(block: &Block) -> Self {
+        Self { value: block.last, is_called: true, block: Some(block.sets) }
+    }
+
+    /// Returns the position without the unused values of a block, if that is the last one of the sequence.
+    fn without_unused(self, block: Option<&Block>) -> Self {
+        let last = block.filter(|block| self == Self::after(block));
+        last.map_or(self, |block| Self::new(block.drawn, true))
+    }
+
+    /// Returns the next value, or `None` if it is outside of the bounds.
+    fn next(self, sequence: &SequenceDescriptor) -> Option<i64> {
+        let next = self.value.checked_add(if self.is_called { sequence.increment } else { 0 });
+        next.filter(|next| (sequence.min..=sequence.max).contains(next))
     }
 }
 
@@ -159,19 +213,18 @@ impl Numbers {
         let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
         let count = count
             .min((values >> 16).cast_signed())
-            .clamp(knob::sequence_block(), knob::sequence_block_max());
-        let block =
-            retried(IfUnknown::Repeat, || take_values(source, sequence, count, catalog_version));
-        let block = block.await?;
-        let Some(mut block) = block else {
+            .clamp(knob::sequence_block(), knob::sequence_block_max())
+            .min((values / 512 + 1).cast_signed());
+
+        // Only the first attempt can take back the rest of the old block, because its outcome may be unknown.
+        let mut old = self.sequences.lock().remove(&sequence.oid);
+        let reserve = || take_values(source, sequence, count, old.take(), catalog_version);
+        let Some((mut block, before)) = retried(IfUnknown::Repeat, reserve).await? else {
             return Err(exhausted(sequence));
         };
-        if let Some(inspector) = source.inspector.get().filter(|_| !sequence.cycle)
-            && let Some(length) = block.left.checked_mul(block.increment)
-            && let Some(end) = block.next.checked_add(length)
-        {
+        if let Some(inspector) = source.inspector.get().filter(|_| !sequence.cycle) {
             let counter = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
-            inspector.reserved(&counter, block.next, end);
+            inspector.reserved(&counter, before, block.last);
         }
         let mut sequences = self.sequences.lock();
         // The blocks of dropped sequences remain, so the oldest block is evicted.
@@ -200,6 +253,14 @@ impl Numbers {
         self.sequences.lock().remove(&oid);
     }
 
+    /// Drops the block of a sequence if it was reserved with this [`SequenceDescriptor::sets`] or a later one.
+    pub fn forget_since(&self, oid: u32, sets: u32) {
+        let mut sequences = self.sequences.lock();
+        if sequences.get(&oid).is_some_and(|block| sets <= block.sets) {
+            sequences.remove(&oid);
+        }
+    }
+
     /// Returns the last value of a sequence that may have been used, and whether there is one.
     pub async fn state(
         &self,
@@ -219,22 +280,9 @@ impl Numbers {
             txn.commit().await?;
             found
         };
-        let Some(mut next) =
-            found.map_or(Some(sequence.start), |found| decode_next(&found.row).flatten())
-        else {
-            return Ok((if 0 < sequence.increment { sequence.max } else { sequence.min }, true));
-        };
-        // If the last block is this node's, its unused values do not count.
-        if let Some(block) = self.sequences.lock().get(&sequence.oid)
-            && sequence.sets <= block.sets
-            && block.next.saturating_add(block.left.saturating_mul(block.increment)) == next
-        {
-            next = block.next;
-        }
-        let last = next
-            .checked_sub(sequence.increment)
-            .filter(|last| next != sequence.start && (sequence.min..=sequence.max).contains(last));
-        Ok(last.map_or((next, false), |last| (last, true)))
+        let stored = decoded(sequence, found.as_ref().map(|found| &found.row))?;
+        let position = stored.without_unused(self.sequences.lock().get(&sequence.oid));
+        Ok((position.value, position.is_called))
     }
 
     /// Sets a sequence so that it continues after `value`, or with `value` if `called` is false. `is_new`
@@ -251,7 +299,7 @@ impl Numbers {
         called: bool,
         is_new: bool,
     ) -> Result<(), SqlError> {
-        let next = next_after(sequence, value, called);
+        let position = Position::new(value, called);
         let found = retried(IfUnknown::Fail, || async move {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
@@ -267,7 +315,7 @@ impl Numbers {
                 let new = SequenceDescriptor { sets, ..(*locked.value).clone() };
                 rows::replace(&txn, &locked, &new).await?;
             }
-            put_next(&txn, sequence.oid, next).await?;
+            put_position(&txn, sequence.oid, position).await?;
             shardforge_kv::mark!(SequenceSet, shardforge_base::id::SYSTEM_SHARD);
             txn.commit().await.map(|_| true)
         })
@@ -286,14 +334,14 @@ impl Numbers {
 #[derive(Clone, Debug)]
 pub struct Restarted {
     sequence: Rc<SequenceDescriptor>,
-    next: Option<i64>,
+    position: Position,
 }
 
 impl Restarted {
     /// Starts at the sequence's first value.
     pub fn new(sequence: Rc<SequenceDescriptor>) -> Self {
-        let next = Some(sequence.start);
-        Self { sequence, next }
+        let position = Position::new(sequence.start, false);
+        Self { sequence, position }
     }
 
     /// Whether `other` is a later state of the same restart.
@@ -307,17 +355,20 @@ impl Restarted {
     ///
     /// 2200H at the end of the sequence.
     pub fn draw(&mut self) -> Result<i64, SqlError> {
-        let Some((mut block, _)) = block_from(&self.sequence, self.next, 1) else {
-            return Err(exhausted(&self.sequence));
-        };
-        let value = block.draw();
-        self.next = next_after(&self.sequence, value, true);
+        let block = block_from(&self.sequence, self.position, 1);
+        let value = block.ok_or_else(|| exhausted(&self.sequence))?.next;
+        self.set(value, true);
         Ok(value)
+    }
+
+    /// Does what [`Numbers::state`] does, for this transaction only.
+    pub fn state(&self) -> (i64, bool) {
+        (self.position.value, self.position.is_called)
     }
 
     /// Does what [`Numbers::set_sequence`] does, for this transaction only.
     pub fn set(&mut self, value: i64, called: bool) {
-        self.next = next_after(&self.sequence, value, called);
+        self.position = Position::new(value, called);
     }
 
     /// Writes the position of the sequence to the catalog.
@@ -326,7 +377,7 @@ impl Restarted {
     ///
     /// Those of the write.
     pub async fn write(&self, txn: &Transaction) -> Result<(), TxnError> {
-        put_next(txn, self.sequence.oid, self.next).await
+        put_position(txn, self.sequence.oid, self.position).await
     }
 }
 
@@ -334,13 +385,14 @@ fn lock_wait() -> LockWait {
     LockWait::Timeout(knob::numbers_lock_wait())
 }
 
-fn next_after(sequence: &SequenceDescriptor, value: i64, called: bool) -> Option<i64> {
-    if called { value.checked_add(sequence.increment) } else { Some(value) }
+fn decoded(sequence: &SequenceDescriptor, row: Option<&Bytes>) -> Result<Position, TxnError> {
+    Position::decode(sequence, row)
+        .ok_or_else(|| TxnError::Corrupted("value of a sequence".to_owned()))
 }
 
-async fn put_next(txn: &Transaction, oid: u32, next: Option<i64>) -> Result<(), TxnError> {
+async fn put_position(txn: &Transaction, oid: u32, position: Position) -> Result<(), TxnError> {
     let table = SystemTable::SequenceValues;
-    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), lock_wait()).await
+    rows::put(txn, table, table.key(&oid.to_be_bytes()), position.encode(), lock_wait()).await
 }
 
 /// What to do if the outcome of a transaction is unknown.
@@ -421,21 +473,22 @@ async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option
     Ok(Some(first))
 }
 
+/// Reserves a block, and returns it with the value that was stored before. Returns `None` at the end of the sequence.
+/// `old` is the previous block of the node, from which no session can draw any more.
 async fn take_values(
     source: &Rc<TxnSource>,
     sequence: &SequenceDescriptor,
     count: i64,
+    old: Option<Block>,
     catalog_version: u64,
-) -> Result<Option<Block>, TxnError> {
+) -> Result<Option<(Block, i64)>, TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
     let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
     let table = SystemTable::SequenceValues;
     let found = rows::get(&txn, table, key.clone(), Some(lock_wait())).await?;
-    let Some(first) = found.map_or(Some(Some(sequence.start)), |row| decode_next(&row.row)) else {
-        return Err(TxnError::Corrupted("value of a sequence".to_owned()));
-    };
-    let Some((block, after)) = block_from(sequence, first, count) else {
+    let stored = decoded(sequence, found.as_ref().map(|found| &found.row))?;
+    let Some(block) = block_from(sequence, stored.without_unused(old.as_ref()), count) else {
         txn.rollback().await?;
         return Ok(None);
     };
@@ -449,25 +502,19 @@ async fn take_values(
         },
     };
     // The calling transaction may have altered the sequence.
-    let sets = sets.max(sequence.sets);
-    rows::put(&txn, table, key, encode_next(after), lock_wait()).await?;
+    let block = Block { sets: sets.max(sequence.sets), ..block };
+    rows::put(&txn, table, key, Position::after(&block).encode(), lock_wait()).await?;
     shardforge_kv::mark!(SequenceReserving, shardforge_base::id::SYSTEM_SHARD);
     txn.commit().await?;
     shardforge_kv::mark!(SequenceReserved, shardforge_base::id::SYSTEM_SHARD);
-    Ok(Some(Block { sets, ..block }))
+    Ok(Some((block, stored.value)))
 }
 
-/// Returns the block that begins at `next`, and the value after it. Returns `None` if the sequence has
-/// reached its end.
-fn block_from(
-    sequence: &SequenceDescriptor,
-    next: Option<i64>,
-    count: i64,
-) -> Option<(Block, Option<i64>)> {
+/// Returns the block that follows a position. Returns `None` if the sequence has reached its end.
+fn block_from(sequence: &SequenceDescriptor, position: Position, count: i64) -> Option<Block> {
     let increment = sequence.increment;
-    let inside = |value: &i64| (sequence.min..=sequence.max).contains(value);
     let begin = if 0 < increment { sequence.min } else { sequence.max };
-    let first = match next.filter(inside) {
+    let first = match position.next(sequence) {
         Some(first) => first,
         None if sequence.cycle => begin,
         None => return None,
@@ -479,11 +526,10 @@ fn block_from(
     };
     let wanted = sequence.cache.max(count);
     let left = i64::try_from(room).unwrap_or(i64::MAX).saturating_add(1).min(wanted);
-    let after = increment.checked_mul(left).and_then(|step| first.checked_add(step));
-    Some((
-        Block { next: first, increment, left, sets: sequence.sets, reserved: Default::default() },
-        after,
-    ))
+    // The result is within the bounds, although the product may overflow.
+    let last = first.wrapping_add(increment.wrapping_mul(left - 1));
+    let reserved = Default::default();
+    Some(Block { next: first, increment, left, drawn: first, last, sets: sequence.sets, reserved })
 }
 
 /// The tables whose rows [`skip_numbers`] needs.
@@ -500,26 +546,13 @@ pub fn skip_numbers(rows: &BTreeMap<Key, Bytes>) -> Vec<(Key, Bytes)> {
     let sequences = rows.range(start..end).filter_map(|(_, row)| {
         let sequence = SequenceDescriptor::decode(row).ok()?;
         let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
-        let next = rows.get(&key).map_or(Some(sequence.start), |row| decode_next(row).flatten());
-        let next = next.filter(|next| (sequence.min..=sequence.max).contains(next))?;
+        let next = Position::decode(&sequence, rows.get(&key))?.next(&sequence)?;
         let end = if 0 < sequence.increment { sequence.max } else { sequence.min };
         let left = end.abs_diff(next).checked_div(sequence.increment.unsigned_abs())?;
         let step = sequence.increment.checked_mul(SKIPPED.min(left / 2).cast_signed())?;
-        Some((key, encode_next(next.checked_add(step))))
+        Some((key, Position::new(next.checked_add(step)?, false).encode()))
     });
     sequences.chain(objects.map(|next| (counter, next.to_be_bytes().to_vec().into()))).collect()
-}
-
-/// Encodes the next value of a sequence. `None` means that it would be outside of int8.
-fn encode_next(next: Option<i64>) -> Bytes {
-    next.map(|next| next.to_be_bytes().to_vec()).unwrap_or_default().into()
-}
-
-fn decode_next(row: &[u8]) -> Option<Option<i64>> {
-    match row {
-        [] => Some(None),
-        bytes => <[u8; 8]>::try_from(bytes).ok().map(|bytes| Some(i64::from_be_bytes(bytes))),
-    }
 }
 
 fn exhausted(sequence: &SequenceDescriptor) -> SqlError {

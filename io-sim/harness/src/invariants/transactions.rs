@@ -175,11 +175,11 @@ impl Model {
         while commit.is_none()
             && let Some(version) = versions.next()
         {
-            let is_block = row_of(version) == Some(&end.to_be_bytes())
+            let is_block = row_of(version).is_some_and(|row| row.starts_with(&end.to_be_bytes()))
                 && versions
                     .peek()
                     .and_then(|old| row_of(old))
-                    .is_none_or(|old| old == first.to_be_bytes());
+                    .is_none_or(|old| old.starts_with(&first.to_be_bytes()));
             commit = Some((counter.clone(), version.at))
                 .filter(|block| is_block && !self.used_blocks.contains(block));
         }

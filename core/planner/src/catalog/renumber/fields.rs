@@ -63,7 +63,7 @@ fields! {
     SchemaDescriptor: define(oid) database(database) role(owner), keep(name, exists);
     ExtensionDescriptor: define(oid) database(database) follow(dependents, members), keep(name, schema);
     SequenceDescriptor: define(oid) database(database) role(owner) follow(ty, owned_by),
-        keep(schema, name, start, increment, min, max, cache, cycle, sets, is_unlogged);
+        keep(schema, name, start, initial, increment, min, max, cache, cycle, sets, is_unlogged);
 
     TableDescriptor: define(oid) storage(id) database(database) role(owner) columns(columns)
         follow(indexes, checks, dropped, foreign_keys, triggers, materialized, partitioning, parent)

@@ -67,10 +67,11 @@ pub struct BatchEncoder {
 impl BatchEncoder {
     /// Whether the entries of a table's indexes can be made without evaluating expressions.
     pub fn supports(table: &TableDescriptor) -> bool {
-        table
-            .indexes
-            .iter()
-            .all(|index| index.options.is_plain() && !index.options.is_checked_later())
+        table.indexes.iter().all(|index| {
+            index.options.is_plain()
+                && !index.options.is_hashed()
+                && !index.options.is_checked_later()
+        })
     }
 
     /// Creates an encoder that makes the entries of the secondary indexes among these positions.

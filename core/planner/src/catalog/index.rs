@@ -164,6 +164,12 @@ impl IndexOptions {
         self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
     }
 
+    /// Whether it is a hash index. Its entries have a digest in the place of a long value, so it serves only equality.
+    #[inline]
+    pub fn is_hashed(&self) -> bool {
+        self.method.as_deref() == Some("hash") && self.operators.is_empty()
+    }
+
     /// Whether CREATE INDEX and REINDEX read the rows for it. Any other index exists only in the catalog.
     pub fn is_built(&self) -> bool {
         self.has_entries() || self.is_inverted || self.is_approximate()

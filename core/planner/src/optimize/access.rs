@@ -203,6 +203,10 @@ impl<'a> IndexConditions<'a> {
             return AccessPath { access, ..path };
         }
 
+        if index.options.is_hashed() && range.prefix.is_empty() {
+            return AccessPath { access: Access::Range(Box::new(range)), ..path };
+        }
+
         // Otherwise bound the range after the prefix, by a keyset condition or a comparison of the next column.
         let rest = index.entry_columns(self.types.0).skip(first + range.prefix.len());
         let next = rest.clone().next().map(|key| usize::from(key.column));

@@ -128,7 +128,8 @@ pub(super) fn gives(
             range.low.is_some() || range.high.is_some() || range.not_null,
         ),
     };
-    let Some(index) = table.indexes.get(at) else { return false };
+    let is_ordered = |index: &&IndexDescriptor| 0 < fixed || !index.options.is_hashed();
+    let Some(index) = table.indexes.get(at).filter(is_ordered) else { return false };
     // Equal entries of a secondary index are ordered by the primary key. `known` has the fixed and the already matched columns.
     let behind =
         table.primary().filter(|_| !index.primary && index.options.collation.rules.is_empty());

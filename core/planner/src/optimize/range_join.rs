@@ -59,8 +59,11 @@ impl<'a> JoinRange<'a> {
         };
 
         // Find the indexes whose first column has a lower and an upper bound. Prefer the primary key.
-        let ranges =
-            table.indexes.iter().filter(|index| index.options.is_plain()).filter_map(|index| {
+        let ranges = table
+            .indexes
+            .iter()
+            .filter(|index| index.options.is_plain() && !index.options.is_hashed())
+            .filter_map(|index| {
                 let ordinal = usize::from(index.columns.first()?.column);
                 let ty = table
                     .columns

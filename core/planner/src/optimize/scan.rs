@@ -395,6 +395,7 @@ pub(super) fn covers(
 ) -> bool {
     if !index.options.expressions.is_empty()
         || index.options.is_approximate()
+        || index.options.is_hashed()
         || index.options.is_checked_later()
         || !index.options.collation.rules.is_empty()
     {

@@ -460,6 +460,8 @@ impl TableAccess {
 fn keyed<'v>(index: &IndexDescriptor, value: &'v Datum) -> Cow<'v, Datum> {
     if index.options.omits_weights {
         Cow::Owned(value.without_weights())
+    } else if index.options.is_hashed() {
+        shardforge_value::codec::shortened_key(value)
     } else {
         Cow::Borrowed(value)
     }

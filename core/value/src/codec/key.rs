@@ -420,3 +420,18 @@ fn decode_compound(reader: &mut KeyReader<'_>, ty: CompoundType) -> Result<Datum
     };
     Ok(Compound::datum(ty.oid, parts))
 }
+
+/// Returns what a hash index stores for a value. A long value is replaced by the start of its key and a digest.
+/// That is longer than each value that stays, so two results are equal only for equal values.
+pub fn shortened_key(value: &Datum) -> std::borrow::Cow<'_, Datum> {
+    use sha2::Digest;
+    const KEPT_BYTES: usize = 256;
+    let mut key = Vec::new();
+    encode_key_column(&mut key, value, false);
+    if key.len() <= KEPT_BYTES {
+        return std::borrow::Cow::Borrowed(value);
+    }
+    shardforge_base::work::charge_bytes(key.len());
+    let digest = sha2::Sha256::digest(&key);
+    std::borrow::Cow::Owned(Datum::Bytea([&key[..KEPT_BYTES], &digest[..]].concat().into()))
+}

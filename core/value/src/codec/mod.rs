@@ -22,6 +22,8 @@ mod tests;
 
 pub use field::{FieldGaps, decode_field, encode_field};
 pub(crate) use field::{decode_items, encode_items};
-pub use key::{KeyReader, decode_key_column, encode_key_column, encode_key_prefix, hash16};
+pub use key::{
+    KeyReader, decode_key_column, encode_key_column, encode_key_prefix, hash16, shortened_key,
+};
 pub use stamp::RowStamp;
 pub use value::{RowDecoder, RowEncoder, ValueHeader, flag};

@@ -61,6 +61,7 @@ _ => error,
         let ty = &partitioning.key.key_type(table, partitioning.key.columns[at].column).clone();
         partitioning.key.options.classes[at] = class(key, method, ty)?;
         let is_hash = strategy == PartitionStrategy::Hash;
+        partitioning.byte_keys.extend((is_hash && *ty == DataType::InternalChar).then_some(at));
         if is_hash && !ty.has_hash() {
             return Err(with_hint(keys::no_default_class(ty, method)));
         }

@@ -34,6 +34,9 @@ pub struct Partitioning {
     pub strategy: PartitionStrategy,
     /// The columns and expressions of the key, in the form of an index. It has no entries.
     pub key: IndexDescriptor,
+    /// The positions of the keys with the type `"char"`. Their values are strings, but have the hash of a number.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub byte_keys: Vec<usize>,
     /// Its partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parts: Vec<TablePartition>,
@@ -114,6 +117,7 @@ impl Partitioning {
         Self {
             strategy,
             key: IndexDescriptor { id, oid, name, unique, primary, constraint, columns, options },
+            byte_keys: Vec::new(),
             parts: Vec::new(),
         }
     }
@@ -139,9 +143,19 @@ impl Partitioning {
         self.parts.iter().find(|part| part.oid == oid).map(|part| &part.bound)
     }
 
+    fn hash(&self, key: &[Datum]) -> u64 {
+        let mut key = std::borrow::Cow::Borrowed(key);
+        for &at in &self.byte_keys {
+            if let Some(text) = key[at].as_str() {
+                key.to_mut()[at] = Datum::Int4(text.bytes().next().map_or(0, i32::from));
+            }
+        }
+        partition_hash(&key)
+    }
+
     /// Returns the OID of the partition for a key, which has one value for each of its columns.
     pub fn find(&self, key: &[Datum]) -> Option<u32> {
-        let hash = if self.strategy == PartitionStrategy::Hash { partition_hash(key) } else { 0 };
+        let hash = if self.strategy == PartitionStrategy::Hash { self.hash(key) } else { 0 };
         let mut candidates = &self.parts[..];
         if self.strategy == PartitionStrategy::Range {
             let at = candidates.partition_point(|part| matches!(&part.bound, PartitionBound::Range(_, high) if compare(high, key).is_le()));

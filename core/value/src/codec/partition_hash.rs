@@ -60,7 +60,8 @@ pub(crate) fn scalar_hash(value: &Datum, seed: u64) -> u64 {
             lookup3(&Vec::from_iter(number.digits().iter().flat_map(|digit| digit.to_le_bytes())))
                 ^ i64::from(number.weight()).cast_unsigned()
         }
-        // Intervals and enums differ from PostgreSQL, which hashes the OID of a label.
+        Datum::Interval(interval) => integer(interval.span() as i64),
+        // Enums differ from PostgreSQL, which hashes the OID of a label.
         _ => {
             let mut key = Vec::new();
             encode_key_column(&mut key, value, false);

@@ -171,7 +171,6 @@ impl TypeHasher {
             Datum::Text(text) if ty == oid::INTERNAL_CHAR => {
                 self.integer(text.bytes().next().unwrap_or(0).into())
             }
-            Datum::Interval(interval) => self.integer(interval.span() as i64),
             Datum::Array(array) if ty == oid::OIDVECTOR => {
                 work::charge(array.items.len() as u64);
                 let all = array.items.iter().filter_map(Datum::as_i64);

@@ -80,7 +80,7 @@ fields! {
     TriggerDescriptor: define(oid) follow(condition, function, clauses),
         keep(name, kind, columns, uses, arguments, enabled);
     TriggerClauses: follow(referenced), keep(tables, is_constraint, deferred, mode);
-    Partitioning: follow(key, parts), keep(strategy);
+    Partitioning: follow(key, parts), keep(strategy, byte_keys);
     TablePartition: follow(oid), keep(bound);
     ParentTable: follow(oid, copies), keep(is_reordered);
     Inheritance: follow(parents, checks), keep(columns);

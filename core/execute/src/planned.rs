@@ -44,6 +44,7 @@ use shardforge_value::codec::style::TextStyle;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, cast};
 use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
 
 /// Returns a column that does not belong to a table.
 pub fn plain(name: &str, ty: DataType) -> Field {
@@ -68,6 +69,8 @@ pub struct PlanFacts {
     pub services: Rc<Services>,
     pub disabled: DisabledMethods,
     pub style: TextStyle,
+    /// See [`Names::literal_zone`].
+    pub literal_zone: Option<Rc<Zone>>,
     /// The values of the parameters, if the plan runs only with these.
     pub values: Option<Rc<[Datum]>>,
 }
@@ -124,6 +127,7 @@ impl PlanFacts {
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
             style: context.facts.style,
+            literal_zone: None,
             values: None,
         }
     }
@@ -191,6 +195,10 @@ pub(crate) fn relation_for_binder(relation: &Relation) -> bind::Relation {
 impl Names for PlanFacts {
     fn style(&self) -> Option<TextStyle> {
         Some(self.style)
+    }
+
+    fn literal_zone(&self) -> Option<&Zone> {
+        self.literal_zone.as_deref()
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
@@ -263,6 +271,8 @@ pub struct Planned {
     pub is_brief: bool,
     /// No new relation can change the meaning of its names.
     pub has_fixed_names: bool,
+    /// No setting can change the meaning of its literals.
+    pub has_fixed_literals: bool,
     /// The statement calls routines that may change rows.
     pub calls_writers: bool,
     pub is_call: bool,
@@ -416,6 +426,7 @@ fn bind_and_optimize(
         bytes: budget::built_bytes() + path_bytes(&facts.search_path),
         needs: Rc::new(names.needs.take()),
         parameters: plan.parameters.clone(),
+        has_fixed_literals: facts.literal_zone.is_some(),
         catalog_version: facts.catalog.version(),
         search_path: Rc::clone(&facts.search_path),
         calls_writers: names.calls_writers.get(),
@@ -466,6 +477,10 @@ impl Recorder<'_> {
 impl Names for Recorder<'_> {
     fn style(&self) -> Option<TextStyle> {
         self.facts.style()
+    }
+
+    fn literal_zone(&self) -> Option<&Zone> {
+        self.facts.literal_zone()
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {

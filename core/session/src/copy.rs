@@ -66,12 +66,12 @@ impl Session {
                 let ordinals = read::columns(&table, columns)?;
                 let names = ordinals.iter().map(|at| table.columns[*at].name.as_str());
                 let statement = select_columns(name, table.partitioning.is_none(), names);
-                let plan = self.plan_once(&statement, &[], &[], &[], open).await?;
+                let plan = self.plan_once(&statement, None, &[], open).await?;
                 self.copy_out(copy, &plan, &context).await?
             }
             (CopySource::Query(query), false) => {
                 let statement = Statement::Query(query.clone());
-                let plan = self.plan_once(&statement, &[], &[], &[], open).await?;
+                let plan = self.plan_once(&statement, None, &[], open).await?;
                 self.copy_out(copy, &plan, &context).await?
             }
         };

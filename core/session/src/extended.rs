@@ -112,6 +112,7 @@ impl Session {
                 parameters,
                 literals: None,
                 rules: Vec::new(),
+                settings: None,
                 fields,
                 line,
                 memory: RefCell::default(),
@@ -193,6 +194,8 @@ impl Session {
                 return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
             }
             prepared.memory.replace(Some(self.reserve(2 * name.len() + prepared.size_bytes())?));
+            let hot = self.settings.hot();
+            prepared.settings = Some((Rc::clone(&hot.zone), hot.style));
             prepared.line = Some(self.objects.add_prepared(PreparedLine {
                 name: name.clone(),
                 statement: Rc::clone(&prepared.text),
@@ -253,8 +256,26 @@ impl Session {
             services: Rc::clone(&self.services),
             disabled: self.settings.hot().disabled,
             style: self.settings.hot().style,
+            literal_zone: None,
             values: None,
         }
+    }
+
+    /// As [`Self::plan_facts`], for a statement whose literals keep the meaning that they had when it was prepared.
+    pub(crate) fn facts_for(&self, prepared: Option<&Prepared>, catalog: Rc<Catalog>) -> PlanFacts {
+        let mut facts = self.plan_facts(catalog);
+        let changed = prepared.filter(|prepared| !self.has_settings_of(prepared));
+        if let Some((zone, style)) = changed.and_then(|prepared| prepared.settings.clone()) {
+            (facts.literal_zone, facts.style) = (Some(zone), style);
+        }
+        facts
+    }
+
+    /// Whether the session reads literals as it did when a statement was prepared.
+    fn has_settings_of(&self, prepared: &Prepared) -> bool {
+        let hot = self.settings.hot();
+        let is_same = |(zone, style): &(_, _)| Rc::ptr_eq(zone, &hot.zone) && *style == hot.style;
+        prepared.settings.as_ref().is_none_or(is_same)
     }
 
     /// Returns the parameter types that a client has declared by their OIDs.
@@ -302,16 +323,15 @@ impl Session {
                 && plan.tuned_for
                     == (self.services.common.statistics.epoch(), self.settings.hot().disabled)
                 && plan.needs.is_for(self.policy_role())
+                && (self.has_settings_of(prepared) || plan.has_fixed_literals)
             {
                 return Ok(Rc::clone(plan));
             }
         }
         let declared = || prepared.parameters.iter().cloned().map(Some).collect();
-        let plan = self.plan(
-            statement,
-            (&prepared.literals.clone().unwrap_or_else(declared), &prepared.rules),
-            open.catalog().await?,
-        )?;
+        let facts = self.facts_for(Some(prepared), open.catalog().await?);
+        let hints = prepared.literals.clone().unwrap_or_else(declared);
+        let plan = Rc::new(planned::plan_declared(statement, &hints, &prepared.rules, &facts)?);
         if !prepared.fits(&plan) {
             let message = "cached plan must not change result type";
             let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);

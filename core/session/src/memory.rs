@@ -57,6 +57,7 @@ impl Prepared {
             parameters: self.parameters.clone(),
             literals: self.literals.clone(),
             rules: self.rules.clone(),
+            settings: None,
             fields: self.fields.clone(),
             counters: self.counters.clone(),
             line: None,

@@ -16,8 +16,10 @@ use shardforge_sql::context::objects::{KeptMemory, PreparedLine};
 use shardforge_sql::context::telemetry::StatementCounters;
 use shardforge_sql::context::wire::Formats;
 use shardforge_sql::protocol::FieldDescription;
+use shardforge_value::codec::style::TextStyle;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
 
 /// How a prepared statement is executed.
 #[derive(Clone, Debug)]
@@ -45,6 +47,8 @@ pub(crate) struct Prepared {
     pub(crate) literals: Option<Vec<Option<DataType>>>,
     /// The domains and precisions of the parameters that the client has declared.
     pub(crate) rules: Vec<TypeRules>,
+    /// The time zone and the styles with which it was prepared, if it has a name. They give its literals their meaning.
+    pub(crate) settings: Option<(Rc<Zone>, TextStyle)>,
     /// The columns of its result, if it has one.
     pub(crate) fields: Option<Rc<[Field]>>,
     /// Its row of `pg_stat_statements`, for the role that has run it last.
@@ -71,6 +75,7 @@ impl Prepared {
             parameters,
             literals: None,
             rules: Vec::new(),
+            settings: None,
             fields,
             line: None,
             memory: RefCell::default(),

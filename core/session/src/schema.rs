@@ -16,10 +16,8 @@ use shardforge_kv::knob;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
-use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_value::datum::Datum;
-use shardforge_value::types::DataType;
 
 impl Session {
     /// Returns the statement's plan for the catalog of its transaction. Registers the tables that it uses, so that
@@ -35,14 +33,7 @@ impl Session {
             match self.use_tables(&planned, open)? {
                 None if planned.plan.needs_values => {
                     let Some(statement) = &prepared.statement else { return Ok(planned) };
-                    return Box::pin(self.plan_once(
-                        statement,
-                        &prepared.parameters,
-                        &prepared.rules,
-                        values,
-                        open,
-                    ))
-                    .await;
+                    return Box::pin(self.plan_once(statement, Some(prepared), values, open)).await;
                 }
                 None => return Ok(planned),
                 Some(table) => self.await_tables(table, &planned, open).await?,
@@ -51,18 +42,19 @@ impl Session {
         Err(changed_too_often())
     }
 
-    /// As [`Self::current_plan`], for a plan that runs only once, with parameters of these types and values.
+    /// As [`Self::current_plan`], for a plan that runs only once, with the parameters of `prepared` and these values.
     pub(crate) async fn plan_once(
         &self,
         statement: &Statement,
-        types: &[DataType],
-        rules: &[TypeRules],
+        prepared: Option<&Prepared>,
         values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..knob::statement_plans_max() {
-            let hints: Vec<_> = types.iter().cloned().map(Some).collect();
-            let facts = self.plan_facts(open.catalog().await?).with_values(values);
+            let types = prepared.iter().flat_map(|prepared| &prepared.parameters);
+            let hints: Vec<_> = types.cloned().map(Some).collect();
+            let rules = prepared.map_or(&[][..], |prepared| &prepared.rules);
+            let facts = self.facts_for(prepared, open.catalog().await?).with_values(values);
             let planned = Rc::new(planned::plan_declared(statement, &hints, rules, &facts)?);
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),

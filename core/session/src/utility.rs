@@ -428,15 +428,8 @@ impl Session {
             .statement
             .as_deref()
             .filter(|_| matches!(statement, Statement::Execute { .. }));
-        let plan = self
-            .plan_once(
-                named.unwrap_or(statement),
-                &prepared.parameters,
-                &prepared.rules,
-                &values,
-                open,
-            )
-            .await?;
+        let plan =
+            self.plan_once(named.unwrap_or(statement), Some(&prepared), &values, open).await?;
         Ok((plan, self.context(open, &values)))
     }
 

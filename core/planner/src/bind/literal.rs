@@ -33,6 +33,28 @@ impl Binder<'_> {
         if is_certain { Err(located(error, text, to, value.position, &context)) } else { Ok(()) }
     }
 
+    /// Converts a literal with dates or times to a constant, if it must not follow the settings of the session.
+    /// Returns other values as they are, also words such as `today`.
+    pub(super) fn with_read_literal(&self, value: Typed) -> Typed {
+        let (Some(zone), Some(style)) = (self.names.literal_zone(), self.names.style()) else {
+            return value;
+        };
+        let Expr::Cast { expr, from: from @ DataType::Unknown, to, explicit } = &value.expr else {
+            return value;
+        };
+        let (Expr::Const(text, _), false) = (&**expr, to.contains_names()) else { return value };
+        let read = |transaction_time| {
+            let context = EvalContext { style, transaction_time, ..EvalContext::new(zone) };
+            cast(text, from, to, *explicit, &context).ok()
+        };
+        // The second time is half a year later, so it also has another offset.
+        let Some(datum) = read(0).filter(|datum| read(1 << 44).as_ref() == Some(datum)) else {
+            return value;
+        };
+        shardforge_base::budget::build(datum.size_bytes());
+        Typed { expr: Expr::Const(datum, to.clone()), ..value }
+    }
+
     /// Reads a string for a type such as `INTERVAL DAY TO HOUR`. Returns other values as they are.
     pub(super) fn with_interval_fields(
         &self,

@@ -66,6 +66,11 @@ pub trait Names {
         None
     }
 
+    /// Returns the time zone for the literals of dates and times, if they must be read now and not when the statement runs.
+    fn literal_zone(&self) -> Option<&shardforge_value::types::datetime::Zone> {
+        None
+    }
+
     /// Returns the styles in which the session reads literals, if there is a session.
     fn style(&self) -> Option<TextStyle> {
         None

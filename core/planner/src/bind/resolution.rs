@@ -334,7 +334,7 @@ impl<'a> Binder<'a> {
                 return Ok(known);
             }
             let cast = cast_to(value, to, context)?;
-            return self.check_literal(&cast).map(|()| cast);
+            return self.check_literal(&cast).map(|()| self.with_read_literal(cast));
         }
         self.convert_fields(&mut value, to, context)?;
         let (Expr::Const(Datum::Text(text), _), DataType::Unknown) = (&value.expr, &value.ty)

@@ -311,6 +311,9 @@ impl Binder<'_> {
             args = self.unify_elements(function, args, position)?;
         }
         candidate.resolve_types(&types_of(&args))?;
+        if args.iter().any(|arg| arg.rules.domain.is_some()) {
+            args = self.with_common_domains(&candidate, args)?;
+        }
         let rules = self.result_rules(function, &args);
         let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
             // The argument of `pg_typeof` has its effects and its number of rows.

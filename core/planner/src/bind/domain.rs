@@ -8,8 +8,11 @@
 
 use super::binder::{Binder, Typed};
 use super::polymorphic::ActualDomains;
+use super::registry::Candidate;
+use super::types::restricted;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use shardforge_base::budget;
+use shardforge_base::error::SqlError;
 use shardforge_value::functions::{BindHook, FunctionDef};
 use shardforge_value::types::DataType;
 use shardforge_value::types::dimensions::stacked_type;
@@ -76,6 +79,27 @@ impl Binder<'_> {
         }
     }
 
+    /// Gives each polymorphic argument without a type the domain that the others have, as in `array_append(positives, '1')`.
+    pub(super) fn with_common_domains(
+        &mut self,
+        candidate: &Candidate,
+        args: Vec<Typed>,
+    ) -> Result<Vec<Typed>, SqlError> {
+        let declared = declared_types(candidate.function);
+        let typed = declared.iter().zip(&args).filter(|(_, arg)| arg.ty != DataType::Unknown);
+        let domains = ActualDomains::of(self, typed);
+        let converted = |(at, arg): (usize, Typed)| {
+            let domain = declared.get(at).and_then(|ty| domains.actual(ty));
+            if domain.is_none() || arg.ty != DataType::Unknown {
+                return Ok(arg);
+            }
+            let rules = TypeRules::of_domain(domain);
+            let value = self.coerce(arg, &candidate.args[at])?;
+            Ok(Typed { expr: restricted(value.expr, &value.ty, rules), rules, ..value })
+        };
+        args.into_iter().enumerate().map(converted).collect()
+    }
+
     /// Returns the rules of the result of a built-in function. A polymorphic one returns its arguments or their elements.
     #[inline]
     pub(super) fn result_rules(&self, function: &FunctionDef, args: &[Typed]) -> TypeRules {
@@ -85,13 +109,20 @@ impl Binder<'_> {
                 self.array_rules(&last.ty, TypeRules::of_domain(last.rules.domain))
             }
             Some(_) => {
-                let ty = |oid: &u32| DataType::from_oid(*oid, -1).unwrap_or(DataType::Any);
-                let declared = Vec::from_iter(function.args.iter().map(ty));
+                let declared = declared_types(function);
                 TypeRules::of_domain(
                     ActualDomains::of(self, declared.iter().zip(args))
-                        .actual(&ty(&function.returns)),
+                        .actual(&declared_type(function.returns)),
                 )
             }
         }
     }
+}
+
+fn declared_types(function: &FunctionDef) -> Vec<DataType> {
+    function.args.iter().copied().map(declared_type).collect()
+}
+
+fn declared_type(oid: u32) -> DataType {
+    DataType::from_oid(oid, -1).unwrap_or(DataType::Any)
 }

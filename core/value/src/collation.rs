@@ -1,6 +1,6 @@
 //! Sort keys for the collations of ICU. Values compare in a collation as their keys compare by bytes.
 //!
-//! A *rule* is a value that describes a key. For a string it is the result of [`string_rule`]. For an array it is the rule of the
+//! A *rule* is a value that describes a key. For a string it is the result of [`string_rule`]. For `jsonb` it is that of its strings. For an array it is the rule of the
 //! elements. For a row it is a row of rules. NULL keeps the value. See `docs/decisions/0940-collations.md`.
 
 use std::cell::RefCell;
@@ -15,6 +15,7 @@ use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
 use crate::datum::Datum;
 use crate::types::DataType;
 use crate::types::bounds::{ArrayBuilder, WorkBudget, check_size};
+use crate::types::json;
 use crate::types::record::{Record, RowType};
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -143,7 +144,7 @@ pub fn string_rule(tag: &str, is_deterministic: bool) -> String {
 /// Returns the type of the keys for values of a type.
 pub fn key_type(ty: &DataType, rule: &Datum) -> DataType {
     match (ty, rule) {
-        (_, Datum::Null) | (DataType::OidVector, _) => ty.clone(),
+        (_, Datum::Null) | (DataType::OidVector | DataType::Jsonb, _) => ty.clone(),
         (DataType::Array(element), _) => DataType::array_of(key_type(element, rule)),
         (DataType::Row(row), Datum::Record(rules)) => DataType::Row(key_row(row, rules)),
         _ => DataType::Text,
@@ -190,8 +191,23 @@ pub fn sort_key(value: &Datum, rule: &Datum, budget: &WorkBudget) -> Result<Datu
             Ok(Record::datum(&key_row(&row.ty, rules), keys.collect::<Result<_, _>>()?))
         }
         (Datum::Compound(citext), _) => sort_key(&citext.compared()[0], rule, budget),
+        (Datum::Json(text), _) => json_key(text, rule.get()?, budget),
         _ => string_key(value.get()?, rule.get()?, budget),
     }
+}
+
+/// Replaces each string in the text of a `jsonb` value by its key. The members of objects keep their order.
+fn json_key(mut rest: &str, rule: &str, budget: &WorkBudget) -> Result<Datum, SqlError> {
+    let mut out = String::new();
+    while let Some(start) = rest.find('"') {
+        let end = start + json::string_len(&rest.as_bytes()[start..]);
+        let string = json::scalar_text(&rest[start..end])?.unwrap_or_default();
+        out.push_str(&rest[..start]);
+        json::quote(&mut out, string_key(&string, rule, budget)?.get()?);
+        check_size(out.len())?;
+        rest = &rest[end..];
+    }
+    Ok(Datum::Json((out + rest).into()))
 }
 
 /// Counts the pairs within each run of combining marks.

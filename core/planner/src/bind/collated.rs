@@ -113,8 +113,11 @@ impl Binder<'_> {
             let rules = rules.collect::<Result<Vec<_>, _>>()?;
             return Ok(if rules.iter().all(Datum::is_null) { Datum::Null } else { row_of(rules) });
         }
+        // The strings within `jsonb` always have the collation of the database.
+        let is_json = *scalar(ty) == DataType::Jsonb;
+        let collation = if is_json { &None } else { collation };
         let has_order =
-            takes_default_collation(ty) || collation.is_some() && is_textual(scalar(ty));
+            is_json || takes_default_collation(ty) || collation.is_some() && is_textual(scalar(ty));
         let Some(locale) = self.locale(collation, "string comparison")?.filter(|_| has_order)
         else {
             return Ok(Datum::Null);

@@ -152,7 +152,7 @@ fn significant_parts(text: &str, mut write: impl FnMut(&[u8])) {
 }
 
 /// Returns the length of the string literal at the start of a text, including its quotes.
-fn string_len(text: &[u8]) -> usize {
+pub(crate) fn string_len(text: &[u8]) -> usize {
     let mut at = 1;
     while let Some(byte) = text.get(at) {
         at += match byte {

@@ -19,8 +19,8 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use canon::without_zeros;
 pub use canon::{canonical, hash};
+pub(crate) use canon::{string_len, without_zeros};
 pub(crate) use diagnosis::escape_error;
 pub use edit::{Change, Entries, follow, pretty, without_nulls};
 pub use scan::{JsonKind, JsonLiteral, OwnedParts, Parts, check, kind, parts, quote, scalar_text};

@@ -19,12 +19,17 @@ use shardforge_value::expr::Expr;
 use shardforge_value::functions::{FunctionId, Implementation};
 use shardforge_value::types::DataType;
 
-/// The OIDs of `lower` and `initcap`. That of `upper` is between them.
+/// The OIDs of the functions that change the case.
 const LOWER: u32 = 870;
+const UPPER: u32 = 871;
 const INITCAP: u32 = 872;
 
 /// Returns a call that changes the case by the rules of a locale. `function` is the OID of `lower`, `upper` or `initcap`.
-fn change_case(value: Expr, function: u32, locale: &CollationDefinition) -> Expr {
+fn change_case(mut value: Expr, function: u32, locale: &CollationDefinition) -> Expr {
+    if function == UPPER && locale.is_icu && locale.language() == "el" {
+        let function = FunctionId::WITHOUT_GREEK_ACCENTS;
+        value = Expr::Call { function, args: vec![value], ty: DataType::Text };
+    }
     let how = [Datum::Oid(function), Datum::Bool(locale.is_icu), Datum::Bool(locale.is_turkic())];
     let args = [value].into_iter().chain(how.map(Expr::constant)).collect();
     Expr::Call { function: FunctionId::CHANGE_CASE, args, ty: DataType::Text }

@@ -105,7 +105,12 @@ impl CollationDefinition {
 
     /// Whether the capital of `i` has a dot.
     pub fn is_turkic(&self) -> bool {
-        matches!(self.locales[1].split(['-', '_', '@']).next(), Some("tr" | "az"))
+        matches!(self.language(), "tr" | "az")
+    }
+
+    /// Returns the code of the language that decides the case of letters, such as `de`.
+    pub(crate) fn language(&self) -> &str {
+        self.locales[1].split(['-', '_', '@']).next().unwrap_or_default()
     }
 }
 

@@ -1,11 +1,14 @@
 //! The functions by which the binder applies a collation.
 
+use icu_normalizer::DecomposingNormalizer;
+
 use super::hook::BindHook;
 use super::registry::{FunctionDef, Outcome, call_id, text};
 use crate::collation::{row_of, sort_key};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::types::bounds::WorkBudget;
+use crate::types::case::upper_letter;
 use shardforge_base::error::SqlError;
 
 const LOWER: u32 = 870;
@@ -52,6 +55,49 @@ functions!(
                 }
                 is_inside = byte.is_ascii_alphanumeric();
             }
+        }
+        text(out)
+    }
+
+    /// Greek capitals have no accents, except for the word `ή`. A dialytika keeps two vowels apart in the place of an accent.
+    #[sql(9344 without_greek_accents(TEXT) -> TEXT, Immutable, internal)]
+    fn without_greek_accents(value: &str) -> Outcome {
+        WorkBudget::begin().spend(value.len() as u64)?;
+        let is_mark = |c: char| matches!(c, '\u{300}'..='\u{36f}');
+        let mut out = String::new();
+        let mut follows_accent = false;
+        let mut rest = value;
+        while let Some(first) = rest.chars().next() {
+            // Take one character with its combining marks.
+            let after = rest[first.len_utf8()..].trim_start_matches(is_mark);
+            let whole = &rest[..rest.len() - after.len()];
+            rest = after;
+            if !first.is_alphabetic()
+                || !matches!(first, '\u{370}'..='\u{3ff}' | '\u{1f00}'..='\u{1fff}')
+            {
+                out.push_str(whole);
+                follows_accent = false;
+                continue;
+            }
+
+            // Keep the letter, its dialytika and its subscript iota.
+            let parts = DecomposingNormalizer::new_nfd().normalize(whole);
+            let letter = upper_letter(parts.chars().next().unwrap_or(first));
+            let has_accent = parts.contains(['\u{300}', '\u{301}', '\u{342}']);
+            let has_iota = parts.contains('\u{345}');
+            let is_apart = follows_accent || parts.contains('\u{308}');
+            let is_word =
+                !out.ends_with(char::is_alphabetic) && !rest.starts_with(char::is_alphabetic);
+            out.push(match letter {
+                'Η' if has_accent && is_word && !has_iota => 'Ή',
+                'Ι' if is_apart => 'Ϊ',
+                'Υ' if is_apart => 'Ϋ',
+                _ => letter, // loses its marks
+            });
+            out.extend(has_iota.then_some('Ι'));
+            follows_accent = has_accent
+                && "ΑΕΗΙΟΥΩ".contains(letter)
+                && !(is_apart && matches!(letter, 'Ι' | 'Υ'));
         }
         text(out)
     }

@@ -61,6 +61,8 @@ impl FunctionId {
     pub const CHANGE_CASE: Self = Self(9342);
     /// One of these three for the letters of ASCII.
     pub const ASCII_CASE: Self = Self(9349);
+    /// Prepares a text for the upper case of Greek.
+    pub const WITHOUT_GREEK_ACCENTS: Self = Self(9344);
     /// Runs the text of a query, and returns an array of its rows.
     pub const QUERY_ROWS: Self = Self(9343);
     /// Replaces elements of an array or of a `jsonb` value.

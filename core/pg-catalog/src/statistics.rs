@@ -30,8 +30,11 @@ fn extent(
     let width =
         |at: usize| known.position(&table.columns[at]).map_or(8.0, |at| known.columns[at].width);
     let bytes = match index {
+        // The rows are stored in the primary key. Their keys count for that index, and their values for the table.
+        None if table.primary().is_some() => known.bytes,
         None => known.bytes + known.rows * ENTRY_BYTES,
-        Some(index) if index.primary || !index.options.has_entries() => 0.0,
+        Some(index) if index.primary => known.rows * ENTRY_BYTES,
+        Some(index) if !index.options.has_entries() => 0.0,
         Some(index) => known.rows * (ENTRY_BYTES + index.ordinals(table).map(width).sum::<f64>()),
     };
     Some((known.rows, (bytes / PAGE_BYTES).ceil()))

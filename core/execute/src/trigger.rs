@@ -1,4 +1,4 @@
-//! Fires triggers. BEFORE triggers run at once. AFTER triggers run at the end of the statement, after the foreign keys.
+//! Fires triggers. BEFORE triggers run at once. AFTER triggers are queued, and run among the checks and actions of foreign keys.
 
 use std::rc::Rc;
 
@@ -8,15 +8,37 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::nesting::TriggerEvent;
+use shardforge_sql::context::nesting::{TableChanges, TriggerEvent};
 use shardforge_sql::context::objects::KeptMemory;
-use shardforge_sql::context::references::ConstraintModes;
+use shardforge_sql::context::references::{ChangeOrder, ConstraintModes};
 use shardforge_sql::context::routine_state::DeferredEvent;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::{Record, RowType};
+
+/// Triggers fire in the order of their names. In PostgreSQL, those of foreign keys have names that begin like this one.
+const FOREIGN_KEY_NAME: &str = "RI_ConstraintTrigger_b";
+
+/// The events of one row in their order.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum RowStage {
+    EarlyTrigger,
+    RemovedKey,
+    AddedReference,
+    LateTrigger,
+}
+
+/// The place of an event in the queue: its row, its stage, and the OID of a foreign key or the position of a trigger.
+pub(crate) type EventPlace = (ChangeOrder, RowStage, u32);
+
+/// Returns the place of a trigger's event.
+pub(crate) fn place_of(due: &TriggerEvent) -> EventPlace {
+    let is_early = *due.table.triggers[due.trigger].name < *FOREIGN_KEY_NAME;
+    let stage = if is_early { RowStage::EarlyTrigger } else { RowStage::LateTrigger };
+    (due.order, stage, due.trigger as u32)
+}
 
 /// Whether a table or one of its partitions has triggers.
 #[inline]
@@ -72,6 +94,7 @@ pub async fn fire_statement(
                 false => Vec::new(),
             };
             fire(table, event | timing, &assigned, None, None, context).await?;
+            context.references.borrow_mut().next_row();
         }
     }
     Ok(())
@@ -80,21 +103,25 @@ pub async fn fire_statement(
 /// Whether the statement triggers of an event and timing must fire. For changes in WITH and actions of foreign keys they fire once: before the
 /// first change, and after the last one.
 fn is_due(table: &TableDescriptor, kind: u8, context: &ExecContext) -> bool {
-    let nesting = &context.nesting;
-
+    let changes = changes_of(table, kind & !TriggerKind::BEFORE, context);
     if kind & TriggerKind::BEFORE == 0 {
-        // Remove the statement triggers that an earlier change has queued, because they are queued again. Only row triggers have rows.
-        nesting.events.borrow_mut().retain(|due| {
-            (due.table.oid, due.event) != (table.oid, kind)
-                || due.old.is_some()
-                || due.new.is_some()
-        });
+        changes.statement_count.update(|count| count.wrapping_add(1));
         return true;
     }
-    let mut begun = nesting.begun_events.borrow_mut();
-    let is_first = !begun.contains(&(table.oid, kind));
-    begun.extend(is_first.then_some((table.oid, kind)));
-    is_first
+    !changes.has_begun.replace(true)
+}
+
+/// Returns the changes of a table to which the next one belongs.
+fn changes_of(table: &TableDescriptor, event: u8, context: &ExecContext) -> Rc<TableChanges> {
+    let key = (table.oid, event);
+    let mut all = context.nesting.changes.borrow_mut();
+    all.retain(|changes| changes.tables.get().is_none());
+    let known = all.iter().find(|changes| changes.key == key).cloned();
+    known.unwrap_or_else(|| {
+        let new = Rc::new(TableChanges { key, ..TableChanges::default() });
+        all.push(Rc::clone(&new));
+        new
+    })
 }
 
 /// Runs or queues the triggers of a timing, level and event, given with the assigned columns. Returns false if a
@@ -122,14 +149,15 @@ pub fn fire<'a>(
             {
                 continue;
             }
-            let due = TriggerEvent {
+            let mut due = TriggerEvent {
                 table: Rc::clone(table),
                 trigger: at,
                 event,
                 security: context.facts.security(),
                 old: old.map(Vec::from),
                 new: new.as_deref().map(Vec::from),
-                tables: None,
+                order: context.references.borrow().order,
+                changes: None,
             };
             if trigger.condition.is_some()
                 && !context.services.routines.trigger_applies(&due, context).await?
@@ -138,6 +166,11 @@ pub fn fire<'a>(
             }
             if !trigger.kind.has(TriggerKind::BEFORE | TriggerKind::INSTEAD) {
                 context.charge(due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum())?;
+                if kind & TriggerKind::ROW == 0 || trigger.clauses.tables != [None, None] {
+                    let changes = changes_of(table, event, context);
+                    let statement_count = changes.statement_count.get();
+                    due.changes = Some((changes, statement_count));
+                }
                 context.nesting.events.borrow_mut().push(due);
                 continue;
             }
@@ -164,15 +197,8 @@ pub fn capture(
         });
         let Some(row) = row.filter(|_| is_needed) else { continue };
         context.charge(row_bytes(row))?;
-        let mut all = context.nesting.transitions.borrow_mut();
-        let at = all
-            .iter()
-            .position(|transition| transition.0 == (table.oid, event))
-            .unwrap_or_else(|| {
-                all.push(((table.oid, event), Default::default()));
-                all.len() - 1
-            });
-        let kept = &mut all[at].1[side];
+        let changes = changes_of(table, event, context);
+        let kept = &mut changes.rows.borrow_mut()[side];
         let ty = if let Some(Datum::Record(first)) = kept.first() {
             first.ty.clone()
         } else {
@@ -183,45 +209,56 @@ pub fn capture(
     Ok(())
 }
 
-/// Runs the AFTER triggers of a statement, and passes the deferred ones to its transaction.
+/// Runs the AFTER triggers of a statement that changes no single rows.
 pub async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
-    let mut rows = context.nesting.transitions.take();
-    let mut arrays = std::collections::BTreeMap::new();
-    context.nesting.begun_events.take();
-    for mut due in context.nesting.events.take() {
-        // A deferred event moves to the transaction, and counts towards its memory.
-        if is_deferred(&due, &context.open.constraint_modes().borrow()) {
-            let mut memory = KeptMemory::new(&context.facts.objects);
-            memory.add(
-                size_of::<TriggerEvent>()
-                    + unshared_bytes(&due, context)
-                    + due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum::<usize>(),
-            )?;
-            context.open.routines.borrow_mut().events.push(DeferredEvent {
-                event: Rc::new(due),
-                has_fired: false,
-                memory,
-            });
-            continue;
-        }
-        // Build the transition tables once for each table and event. All its triggers share them.
-        if due.table.triggers[due.trigger].clauses.tables != [None, None] {
-            let key = (due.table.oid, due.event);
-            let tables =
-                arrays.entry(key).or_insert_with(|| {
-                    let captured_rows = rows
-                        .iter_mut()
-                        .find(|transition| transition.0 == key)
-                        .map(|transition| std::mem::take(&mut transition.1));
-                    Rc::new(captured_rows.unwrap_or_default().map(|rows| {
-                        Datum::array(DataType::Row(row_type(&due.table, context)), rows)
-                    }))
-                });
-            due.tables = Some(Rc::clone(tables));
-        }
-        run(&due, context).await?;
+    for due in take_queued(context)?.0 {
+        fire_event(&due, context).await?;
     }
+    context.nesting.changes.take();
     Ok(())
+}
+
+/// Empties the queue, and passes the deferred events to the transaction. Returns the other events, and the places of the
+/// deferred ones. Both lists are in order.
+///
+/// # Errors
+///
+/// 53200 if the deferred events exceed the memory of the session.
+pub(crate) fn take_queued(
+    context: &ExecContext,
+) -> Result<(Vec<TriggerEvent>, Vec<EventPlace>), SqlError> {
+    let mut events = context.nesting.events.take();
+    events.sort_unstable_by_key(place_of);
+    let modes = context.open.constraint_modes().borrow();
+    let mut deferred = Vec::new();
+    for due in events.extract_if(.., |due| is_deferred(due, &modes)) {
+        let mut memory = KeptMemory::new(&context.facts.objects);
+        memory.add(
+            size_of::<TriggerEvent>()
+                + unshared_bytes(&due, context)
+                + due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum::<usize>(),
+        )?;
+        deferred.push(place_of(&due));
+        let event = DeferredEvent { event: Rc::new(due), has_fired: false, memory };
+        context.open.routines.borrow_mut().events.push(event);
+    }
+    Ok((events, deferred))
+}
+
+/// Runs the trigger of an event from [`take_queued`], unless a later event of the same statement trigger replaces it.
+pub(crate) async fn fire_event(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
+    if let Some((changes, statement_count)) = &due.changes {
+        let trigger = &due.table.triggers[due.trigger];
+        if !trigger.kind.has(TriggerKind::ROW) && *statement_count != changes.statement_count.get()
+        {
+            return Ok(());
+        }
+        if trigger.clauses.tables != [None, None] {
+            let array = |rows| Datum::array(DataType::Row(row_type(&due.table, context)), rows);
+            changes.tables.get_or_init(|| changes.rows.take().map(array));
+        }
+    }
+    run(due, context).await
 }
 
 /// Returns the memory of an event's security context, unless the previous deferred event has the same one.
@@ -245,7 +282,7 @@ fn is_deferred(due: &TriggerEvent, modes: &ConstraintModes) -> bool {
 }
 
 /// Runs an AFTER trigger as the role that has changed the row. That is the table's owner for the action of a foreign key.
-async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
+pub(crate) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
     let Some(writer) = context.resume(&due.security) else {
         return context.services.routines.run_trigger(due, context).await.map(drop);
     };
@@ -258,26 +295,20 @@ async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> 
     result.map(drop)
 }
 
-/// Runs the deferred triggers that `modes` no longer defer, also those that they cause. The memory of the session limits their number.
-pub async fn fire_deferred(modes: &ConstraintModes, context: &ExecContext) -> Result<(), SqlError> {
-    let state = &context.open.routines;
-    context.allow_nested_writes();
-    for at in 0_usize.. {
-        let next = state
-            .borrow()
-            .events
-            .get(at)
-            .map(|pending| (Rc::clone(&pending.event), pending.has_fired));
-        let Some((due, has_fired)) = next else { break };
-        context.tick(1).await;
-        if has_fired || is_deferred(&due, modes) {
-            continue;
-        }
-        state.borrow_mut().events[at].has_fired = true;
-        state.borrow_mut().fired.push(at);
-        run(&due, context).await?;
+/// Returns the deferred event at a position, unless it has fired or `modes` still defer it. The event then counts as fired.
+pub(crate) fn take_deferred(
+    at: usize,
+    modes: &ConstraintModes,
+    context: &ExecContext,
+) -> Option<Rc<TriggerEvent>> {
+    let state = &mut *context.open.routines.borrow_mut();
+    let pending = state.events.get_mut(at)?;
+    if pending.has_fired || is_deferred(&pending.event, modes) {
+        return None;
     }
-    Ok(())
+    pending.has_fired = true;
+    state.fired.push(at);
+    Some(Rc::clone(&pending.event))
 }
 
 /// Fails with 55006 if deferred triggers wait for rows of a table. They need its present definition.

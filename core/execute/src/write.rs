@@ -243,15 +243,17 @@ impl<'a> TableWriter<'a> {
         }
     }
 
+    /// Queues the AFTER triggers of a row, which ends its change.
     async fn fire_after(
         &self,
         event: u8,
         old: Option<&[Datum]>,
-        new: &[Datum],
+        new: Option<&[Datum]>,
     ) -> Result<(), SqlError> {
         if !self.access.descriptor.triggers.is_empty() {
-            self.fire(event, old, Some(&mut new.to_vec())).await?;
+            self.fire(event, old, new.map(Vec::from).as_deref_mut()).await?;
         }
+        self.context.references.borrow_mut().next_row();
         Ok(())
     }
 
@@ -324,7 +326,7 @@ impl<'a> TableWriter<'a> {
         }
         self.publish(None, Some(row)).await?;
         self.insert_unchecked(row).await?;
-        self.fire_after(TriggerKind::INSERT, None, row).await
+        self.fire_after(TriggerKind::INSERT, None, Some(row)).await
     }
 
     /// Inserts a row that may violate constraints, because they are not valid for all rows.
@@ -441,7 +443,7 @@ impl<'a> TableWriter<'a> {
         self.move_entries(old, new, &key).await?;
         self.flush_if_full().await?;
 
-        self.fire_after(TriggerKind::UPDATE, Some(&old.values), new).await
+        self.fire_after(TriggerKind::UPDATE, Some(&old.values), Some(new)).await
     }
 
     /// Deletes a row.
@@ -477,7 +479,7 @@ impl<'a> TableWriter<'a> {
         self.remove_large(old, &[])?;
         self.remove_entries(old).await?;
         self.flush_if_full().await?;
-        self.fire(TriggerKind::DELETE, Some(&old.values), None).await
+        self.fire_after(TriggerKind::DELETE, Some(&old.values), None).await.map(|()| true)
     }
 
     /// Records a changed row for the foreign keys that refer to its table or to one above it. `new` has the table that stores it.
@@ -521,11 +523,13 @@ impl<'a> TableWriter<'a> {
             };
             if new.is_none_or(changes_key) {
                 self.context.charge(2 * row_bytes(&old.values))?;
+                let mut pending = self.context.references.borrow_mut();
                 let row = ReplacedRow {
+                    order: pending.order,
                     old: table.row_from(stored_table, &old.values),
                     new: new.map(|(part, row)| table.row_from(part, row)),
                 };
-                self.context.references.borrow_mut().replace(table.oid, row);
+                pending.replaced.entry(table.oid).or_default().push(row);
             }
         }
         Ok(())

@@ -72,3 +72,32 @@ fn a_new_copy_of_a_referenced_index_waits_for_a_copy() {
         assert_eq!(world.query(&writer, "commit"), "COMMIT\n");
     }
 }
+
+#[test]
+fn an_action_that_changes_no_key_lets_others_refer_to_its_rows() {
+    let (mut world, writer, changer) = start();
+    let tables = "create table middle (id int primary key, a int references u on delete set null); insert into middle values (1, 1);
+        create table leaf (id int references middle)";
+    world.query(&changer, tables);
+    world.query(&changer, "begin; delete from u where a = 1");
+    let block = "begin isolation level read committed; insert into leaf values (1); commit";
+    assert_eq!(world.query(&writer, block), "BEGIN\nINSERT 0 1\nCOMMIT\n");
+}
+
+#[test]
+fn triggers_between_the_checks_and_idle_actions_of_a_statement_cause_no_further_scans() {
+    let (mut world, client, _) = start();
+    let all = "create function f() returns trigger language plpgsql as 'begin return null; end';
+        create table d (a int references u on delete cascade); create table e (a int references u on delete set null);
+        insert into u select generate_series(4, 200); insert into d values (7), (9); insert into e values (8), (9);
+        create trigger f after delete on u for each row execute function f()";
+    world.query(&client, all);
+    let scans = "select sum(seq_scan) from pg_stat_user_tables where relname in ('c', 'd', 'e')";
+    let count = |world: &mut World| {
+        world.query(&client, scans).lines().next().unwrap().parse::<u32>().unwrap()
+    };
+    let before = count(&mut world);
+    assert_eq!(world.query(&client, "delete from u"), "DELETE 200\n");
+    // One search for each of the four foreign keys, and one for each key with referring rows.
+    assert_eq!(count(&mut world) - before, 8);
+}

@@ -1,105 +1,48 @@
-//! The actions of ON DELETE and ON UPDATE.
+//! The actions of ON DELETE and ON UPDATE that change the referring rows.
 
 use std::rc::Rc;
 
+use super::check::check_removed;
 use super::link::ForeignLink;
+use crate::dml::key_columns;
 use crate::planned::{self, PlanFacts};
+use crate::stored_row::lock_rows;
 use crate::trigger;
 use crate::write::TableWriter;
 use shardforge_base::error::SqlError;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::types::{CommandNumber, Locking};
 use shardforge_parser::ast::TriggerKind;
-use shardforge_planner::catalog::foreign_key::ReferentialAction;
-use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_planner::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
 use shardforge_sql::context::command::RunningCommand;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::references::ReplacedRow;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::{Expr, are_identical};
+use shardforge_value::expr::Expr;
 
-/// Keys that were removed from a table, with their new values if the rows were updated.
-#[derive(Default)]
-struct Removed {
-    old: Vec<Row>,
-    new: Vec<Option<Row>>,
+/// Keys that were removed from a table, either all by DELETE or all by UPDATE. The lists have the same length, at least 1.
+pub(super) struct RemovedKeys<'a> {
+    pub(super) old: &'a [Row],
+    /// The new values of updated rows.
+    pub(super) new: &'a [Option<Row>],
+    /// The numbers of their actions in the queue.
+    pub(super) causes: &'a [u32],
 }
 
-/// Performs the actions of all foreign keys that refer to a table, for rows that were deleted or updated.
-pub(super) async fn perform(
-    table: u32,
-    rows: Vec<ReplacedRow>,
-    context: &Rc<ExecContext>,
-) -> Result<(), SqlError> {
-    let catalog = context.catalog()?;
-    let Some(Relation::Table(parent)) = catalog.relation_by_oid(table) else { return Ok(()) };
-
-    // Collect the removed keys for each foreign key and action. Lock all of them before any action runs.
-    let mut due: Vec<(Rc<ForeignLink>, ReferentialAction, Removed)> = Vec::new();
-    for (child, at) in catalog.references_to(table) {
-        if context.is_replica(child.owner) {
-            continue;
-        }
-        let key = &child.foreign_keys[*at];
-        let link = Rc::new(ForeignLink::new(&catalog, child, key, parent)?);
-        for action in ReferentialAction::ALL {
-            let removed = removed(&link, action, &rows);
-            if !removed.old.is_empty() {
-                lock_removed(&link, &removed.old, context).await?;
-                due.push((Rc::clone(&link), action, removed));
-            }
-        }
-    }
-    if due.is_empty() {
-        return Ok(());
-    }
-
-    // Run each action as a command of its own, and as the owner of the referring table.
-    for (link, action, removed) in due {
-        context.tick(removed.old.len()).await;
-        let _command = RunningCommand::begin(context);
-        let owner = context.code_owner(&catalog, &link.child.descriptor);
-        if owner == context.facts.user.oid {
-            run(&link, action, removed, context).await?;
-            continue;
-        }
-        // The owner of the referring table has chosen its triggers, checks and defaults.
-        trigger::prepare(&link.child.descriptor, context);
-        let owners = Rc::new(context.for_action(&catalog, owner));
-        owners.nesting.allows_writes.set(true);
-        // Lend the pending checks and trigger events to the owner's context, and take them back afterwards.
-        let swap = || {
-            owners.references.swap(&context.references);
-            owners.nesting.events.swap(&context.nesting.events);
-            owners.nesting.begun_events.swap(&context.nesting.begun_events);
-            owners.nesting.transitions.swap(&context.nesting.transitions);
-        };
-        swap();
-        run(&link, action, removed, &owners).await?;
-        swap();
-        context.absorb_notices(&owners);
-    }
-    Ok(())
+/// Returns the action for a removed key with this new value.
+pub(super) fn action_for(key: &ForeignKeyDescriptor, new: &Option<Row>) -> ReferentialAction {
+    if new.is_some() { key.on_update } else { key.on_delete }
 }
 
-/// Returns the keys whose removal leads to this action.
-fn removed(link: &ForeignLink, action: ReferentialAction, rows: &[ReplacedRow]) -> Removed {
-    let mut removed = Removed::default();
-    for row in rows {
-        let row_action = if row.new.is_some() { link.key.on_update } else { link.key.on_delete };
-        let old = link.parent_values(&row.old);
-        let new = row.new.as_ref().map(|new| link.parent_values(new));
-        // An equal key in another form, such as 1.00 for 1.0, is a new key.
-        let is_kept = new.as_ref().is_some_and(|new| are_identical(new, &old));
-        if row_action == action && !old.iter().any(Datum::is_null) && !is_kept {
-            removed.old.push(old);
-            removed.new.push(new);
-        }
+/// Returns the event of the referring rows: DELETE or UPDATE.
+pub(super) fn event_for(key: &ForeignKeyDescriptor, new: &Option<Row>) -> u8 {
+    match new.is_none() && key.on_delete == ReferentialAction::Cascade {
+        true => TriggerKind::DELETE,
+        false => TriggerKind::UPDATE,
     }
-    removed
 }
 
 /// Locks removed keys, so that no other transaction can refer to them.
-async fn lock_removed(
+pub(super) async fn lock_removed(
     link: &ForeignLink,
     keys: &[Row],
     context: &ExecContext,
@@ -116,140 +59,149 @@ async fn lock_removed(
     Ok(())
 }
 
+/// Performs an action as a command of its own, and as the owner of the referring table. The events of the changed rows join
+/// the queue of the statement.
+pub(super) async fn perform(
+    link: &ForeignLink,
+    removed: &RemovedKeys<'_>,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let catalog = context.catalog()?;
+    context.tick(removed.old.len()).await;
+    let _command = RunningCommand::begin(context);
+    let owner = context.code_owner(&catalog, &link.child.descriptor);
+    if owner == context.facts.user.oid {
+        run(link, removed, context).await?;
+    } else {
+        // The owner of the referring table has chosen its triggers, checks and defaults.
+        trigger::prepare(&link.child.descriptor, context);
+        let owners = Rc::new(context.for_action(&catalog, owner));
+        owners.nesting.allows_writes.set(true);
+        // Lend the queue to the owner's context, and take it back afterwards.
+        let swap = || {
+            owners.references.swap(&context.references);
+            owners.nesting.events.swap(&context.nesting.events);
+            owners.nesting.changes.swap(&context.nesting.changes);
+        };
+        swap();
+        run(link, removed, &owners).await?;
+        swap();
+        context.absorb_notices(&owners);
+    }
+
+    // Each action records its table as in use, and each routine copies that list.
+    let mut tables = context.nesting.tables.borrow_mut();
+    tables.sort_unstable();
+    tables.dedup();
+    Ok(())
+}
+
 /// Performs an action, with the statement triggers of the referring table.
 async fn run(
     link: &ForeignLink,
-    action: ReferentialAction,
-    removed: Removed,
+    removed: &RemovedKeys<'_>,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let table = &link.child.descriptor;
-    if table.triggers.is_empty()
-        || matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict)
-    {
-        return apply(link, action, removed, context).await;
-    }
-    let assigned: Vec<_> = link.child_columns.iter().map(|at| (*at, Expr::Column(*at))).collect();
-    let event = |new: &Option<Row>| {
-        if new.is_none() && action == ReferentialAction::Cascade {
-            TriggerKind::DELETE
-        } else {
-            TriggerKind::UPDATE
-        }
+    let is_chosen = |at: &usize| {
+        let chosen = &link.key.set_columns;
+        chosen.is_empty() || removed.new[0].is_some() || chosen.contains(&table.columns[*at].id)
     };
-    let mut events: Vec<_> = removed.new.iter().map(|new| (event(new), &assigned[..])).collect();
-    events.dedup_by_key(|event| event.0);
-    trigger::fire_statement(table, TriggerKind::BEFORE, &events, context).await?;
-    apply(link, action, removed, context).await?;
-    trigger::fire_statement(table, 0, &events, context).await
-}
-
-async fn apply(
-    link: &ForeignLink,
-    action: ReferentialAction,
-    removed: Removed,
-    context: &Rc<ExecContext>,
-) -> Result<(), SqlError> {
-    match action {
-        ReferentialAction::NoAction => {
-            let mut pending = context.references.borrow_mut();
-            let keys = pending.removed.entry(link.id()).or_default();
-            removed.old.into_iter().for_each(|key| keys.add(key));
-            Ok(())
-        }
-        ReferentialAction::Restrict => link.check_unreferenced(&removed.old, context).await,
-        ReferentialAction::Cascade => cascade(link, removed, context).await,
-        ReferentialAction::SetNull | ReferentialAction::SetDefault => {
-            let is_default = action == ReferentialAction::SetDefault;
-            set_values(link, removed, is_default, context).await
-        }
+    let columns = link.child_columns.iter().copied().filter(is_chosen);
+    let assigned = Vec::from_iter(columns.map(|at| (at, Expr::Column(at))));
+    let event = event_for(&link.key, &removed.new[0]);
+    let events = [(event, &assigned[..])];
+    if !table.triggers.is_empty() {
+        trigger::fire_statement(table, TriggerKind::BEFORE, &events, context).await?;
     }
+    match event {
+        TriggerKind::DELETE => delete(link, removed, context).await?,
+        _ => update(link, removed, &assigned, context).await?, // the only other event
+    }
+    if !table.triggers.is_empty() {
+        context.references.borrow_mut().order.cause = removed.causes[removed.causes.len() - 1];
+        trigger::fire_statement(table, 0, &events, context).await?;
+    }
+    Ok(())
 }
 
-/// Deletes the referring rows, or changes their references to the new keys.
-async fn cascade(
+/// Deletes the referring rows, in the order of their keys.
+async fn delete(
     link: &ForeignLink,
-    removed: Removed,
+    removed: &RemovedKeys<'_>,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let rows = link.lock_referring(&removed.old, LockMode::Exclusive, context).await?;
+    let rows = link.lock_referring(removed.old, LockMode::Exclusive, context).await?;
     let mut writer = TableWriter::for_changes(context, Rc::clone(&link.child));
     for (at, old) in rows {
-        match &removed.new[at] {
-            None => {
-                writer.delete(&old).await?;
-            }
-            // Assign the new key to the referring columns, converted to their types.
-            Some(key) => {
-                let mut new = old.values.clone();
-                for ((from, to), value) in
-                    link.parent_columns.iter().zip(&link.child_columns).zip(key)
-                {
-                    let from = &link.parent.descriptor.columns[*from];
-                    let column = &link.child.descriptor.columns[*to];
-                    new[*to] = planned::assign(value, &from.ty, &column.ty, context)?;
-                }
-                if writer
-                    .complete_update(
-                        &old,
-                        &mut new,
-                        link.child_columns.iter().map(|at| (*at, true)),
-                    )
-                    .await?
-                {
-                    writer.update(&old, &new).await?;
-                    check_if_kept(link, &old.values, &new, context);
-                }
-            }
-        }
+        context.references.borrow_mut().order.cause = removed.causes[at];
+        writer.delete(&old).await?;
     }
     writer.finish().await
 }
 
-/// Has a row checked whose reference is the removed key even after the action. A default may be that key, and a new key may
-/// be rounded to it. The writer does not report unchanged values.
-fn check_if_kept(link: &ForeignLink, old: &[Datum], new: &[Datum], context: &ExecContext) {
-    let values = link.child_values(new);
-    if values == link.child_values(old) {
-        context.references.borrow_mut().added.entry(link.id()).or_default().add(values);
-    }
-}
-
-/// Sets referring columns to NULL or to their defaults.
-async fn set_values(
+/// Sets the `assigned` columns of the referring rows to the new keys, to NULL or to their defaults.
+async fn update(
     link: &ForeignLink,
-    removed: Removed,
-    is_default: bool,
+    removed: &RemovedKeys<'_>,
+    assigned: &[(usize, Expr)],
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let child = &link.child.descriptor;
-    let is_delete = removed.new.iter().all(Option::is_none);
-    let chosen = |id: u16| {
-        link.key.set_columns.is_empty() || !is_delete || link.key.set_columns.contains(&id)
-    };
-    let columns: Vec<usize> =
-        link.child_columns.iter().copied().filter(|at| chosen(child.columns[*at].id)).collect();
-    let defaults = match is_default {
+    let action = action_for(&link.key, &removed.new[0]);
+    let columns = || assigned.iter().map(|(at, _)| *at);
+    let defaults = match action == ReferentialAction::SetDefault {
         true => {
             let facts = PlanFacts::of(context).await?;
-            Some(planned::default_values(child, columns.iter().copied(), &facts, context)?)
+            Some(planned::default_values(child, columns(), &facts, context)?)
         }
         false => None,
     };
-    let rows = link.lock_referring(&removed.old, LockMode::Exclusive, context).await?;
+
+    // Only a row whose own key changes needs an exclusive lock.
+    let keys = key_columns(&link.child, assigned, context);
+    let sets_key = columns().any(|at| keys.contains(&at));
+    let mode = if sets_key { LockMode::Exclusive } else { LockMode::NoKeyExclusive };
+    let rows = link.lock_referring(removed.old, mode, context).await?;
     let mut writer = TableWriter::for_changes(context, Rc::clone(&link.child));
-    for (_, old) in rows {
+    let mut kept = Vec::new();
+    for (at, old) in rows {
+        // Compute the new row. A new key is converted to the types of the referring columns.
+        context.references.borrow_mut().order.cause = removed.causes[at];
         let mut new = old.values.clone();
-        columns.iter().for_each(|at| new[*at] = Datum::Null);
+        columns().for_each(|at| new[at] = Datum::Null);
         if let Some(defaults) = &defaults {
             defaults.fill(&mut new).await?;
-        }
-        if writer.complete_update(&old, &mut new, columns.iter().map(|at| (*at, true))).await? {
-            writer.update(&old, &new).await?;
-            if is_default {
-                check_if_kept(link, &old.values, &new, context);
+        } else if let (ReferentialAction::Cascade, Some(key)) = (action, &removed.new[at]) {
+            for ((from, to), value) in link.parent_columns.iter().zip(columns()).zip(key) {
+                let from = &link.parent.descriptor.columns[*from];
+                new[to] = planned::assign(value, &from.ty, &child.columns[to].ty, context)?;
             }
         }
+        if !writer.complete_update(&old, &mut new, columns().map(|at| (at, true))).await? {
+            continue;
+        }
+        if !sets_key && keys.iter().any(|at| old.values[*at] != new[*at]) {
+            let locking = Locking { mode: LockMode::Exclusive, wait: context.facts.wait };
+            let key = vec![old.key.clone()];
+            Box::pin(lock_rows(&link.child, key, locking, CommandNumber::NEWEST, context)).await?;
+        }
+
+        // A default may be the removed key, and a new key may be rounded to it. The writer does not report unchanged values.
+        let values = link.child_values(&new);
+        if action != ReferentialAction::SetNull && values == link.child_values(&old.values) {
+            if defaults.is_none() {
+                let pending = &mut *context.references.borrow_mut();
+                pending.added.entry(link.id()).or_default().add(pending.order, values);
+            } else if kept.last() != Some(&at) {
+                kept.push(at);
+            }
+        }
+        writer.update(&old, &new).await?;
     }
-    writer.finish().await
+    writer.finish().await?;
+    for at in kept {
+        Box::pin(check_removed(link, &removed.old[at], false, context)).await?;
+    }
+    Ok(())
 }

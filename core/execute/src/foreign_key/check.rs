@@ -1,17 +1,20 @@
-//! Checks that the rows exist to which foreign keys refer.
+//! Checks that the rows exist to which foreign keys refer, and that no row refers to a removed key.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
-use super::link::ForeignLink;
-use super::link::ReferencedKeys;
+use super::link::{ForeignLink, ReferencedKeys, find_key};
+use crate::run::row_bytes;
+use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
 use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::references::KeyValues;
+use shardforge_sql::context::references::{ChangeOrder, ForeignKeyId};
 use shardforge_value::datum::{Datum, Row};
 
 /// Number of keys in one request.
@@ -26,19 +29,34 @@ pub async fn find_missing<'a>(
     context: &ExecContext,
 ) -> Result<Option<&'a Row>, SqlError> {
     for rows in rows.chunks(KEYS_ASKED) {
-        context.tick(rows.len()).await;
-        let needs_row = |row: &Row| link.key.match_full || !row.iter().any(Datum::is_null);
-        let keys = link.cast_rows(rows, context);
-        let mut all = rows.iter().zip(exist(link, &keys, lock, context).await?);
-        if let Some((row, _)) = all.find(|(row, exists)| !exists && needs_row(row)) {
-            return Ok(Some(row));
+        if let Some(at) =
+            lack_rows(link, rows, lock, context).await?.iter().position(|lacks| *lacks)
+        {
+            return Ok(Some(&rows[at]));
         }
     }
     Ok(None)
 }
 
+/// Returns for each list of values of the referring columns whether it needs a row that does not exist.
+pub(super) async fn lack_rows(
+    link: &ForeignLink,
+    rows: &[Row],
+    lock: bool,
+    context: &ExecContext,
+) -> Result<Vec<bool>, SqlError> {
+    let needs_row = |row: &Row| link.key.match_full || !row.iter().any(Datum::is_null);
+    let mut all = Vec::with_capacity(rows.len());
+    for rows in rows.chunks(KEYS_ASKED) {
+        context.tick(rows.len()).await;
+        let found = exist(link, &link.cast_rows(rows, context), lock, context).await?;
+        all.extend(rows.iter().zip(found).map(|(row, exists)| !exists && needs_row(row)));
+    }
+    Ok(all)
+}
+
 /// Returns for each list of values whether the referenced row exists.
-pub(super) async fn exist(
+async fn exist(
     link: &ForeignLink,
     rows: &[Row],
     lock: bool,
@@ -62,24 +80,91 @@ pub(super) async fn exist(
     Ok(all)
 }
 
-/// Checks new values of a foreign key. A value for which there is no referring row any more needs no referenced one.
+/// Fails with 23503 if new values of a foreign key lack their referenced row, unless no referring row has them any more.
 pub(super) async fn check_added(
     link: &ForeignLink,
-    values: &KeyValues,
+    values: &Row,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let mut rest = &values.rows[..];
-
-    while let Some(missing) = find_missing(link, rest, true, context).await? {
-        let has_null = missing.iter().any(Datum::is_null);
-        let values = vec![(0, link.cast_rows(std::slice::from_ref(missing), context)[0].clone())];
-        if has_null || !link.rows_with(values, true, context).await?.is_empty() {
-            return Err(link.missing(missing, context));
-        }
-        let at = rest.iter().position(|row| std::ptr::eq(row, missing));
-        rest = &rest[at.map_or(rest.len(), |at| at + 1)..];
+    let rows = std::slice::from_ref(values);
+    if !lack_rows(link, rows, true, context).await?[0] {
+        return Ok(());
+    }
+    let wanted = vec![(0, link.cast_rows(rows, context)[0].clone())];
+    if values.iter().any(Datum::is_null) || !link.rows_with(wanted, true, context).await?.is_empty()
+    {
+        return Err(link.missing(values, context));
     }
     Ok(())
+}
+
+/// Returns for each removed key whether a row refers to it. With `may_return`, a key that exists again counts as without one.
+/// A `lock` waits for a transaction that is deleting the row.
+pub(super) async fn have_references(
+    link: &ForeignLink,
+    keys: &[Row],
+    may_return: bool,
+    lock: LockMode,
+    context: &Rc<ExecContext>,
+) -> Result<Vec<bool>, SqlError> {
+    let mut places = Vec::from_iter(0..keys.len());
+    if may_return {
+        let _view = context.open.txn.view_newest().await?;
+        let found = exist(link, keys, false, context).await?;
+        places.retain(|at| !found[*at]);
+    }
+    let gone = match places.len() == keys.len() {
+        true => Cow::Borrowed(keys),
+        false => places.iter().map(|at| keys[*at].clone()).collect(),
+    };
+    let memory_bytes = context.memory_bytes();
+    let mut all = vec![false; keys.len()];
+    for (at, _) in link.lock_referring(&gone, lock, context).await? {
+        all[places[at]] = true;
+    }
+    context.release_to(memory_bytes);
+    Ok(all)
+}
+
+/// Fails if a row refers to a removed key: with 23001 for RESTRICT, and otherwise with 23503 unless the key exists again.
+pub(super) async fn check_removed(
+    link: &ForeignLink,
+    key: &Row,
+    restricts: bool,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let keys = std::slice::from_ref(key);
+    match have_references(link, keys, !restricts, LockMode::KeyShared, context).await?[0] {
+        true => Err(link.still_referenced(key, restricts, context)),
+        false => Ok(()),
+    }
+}
+
+/// Passes checks of a statement to its transaction. `triggers` are the places of the deferred triggers that it has passed
+/// with them.
+pub(super) fn defer(
+    id: ForeignKeyId,
+    key: &ForeignKeyDescriptor,
+    stage: RowStage,
+    checks: (Vec<ChangeOrder>, Vec<Row>),
+    triggers: &[EventPlace],
+    context: &ExecContext,
+) {
+    let is_added = stage == RowStage::AddedReference;
+    let mut state = context.open.routines.borrow_mut();
+    let table = (if is_added { id.0 } else { key.table }, key.oid, key.deferred);
+    let tables = state.checked_tables.get_or_insert_default();
+    if !tables.contains(&table) {
+        Rc::make_mut(tables).insert(table);
+    }
+    let deferred = &mut *context.open.deferred().borrow_mut();
+    let all = if is_added { &mut deferred.added } else { &mut deferred.removed };
+    for (order, values) in checks.0.into_iter().zip(checks.1) {
+        let later = triggers.len() - triggers.partition_point(|place| *place < (order, stage, 0));
+        let cause = (state.events.len() - later) as u32;
+        let row = deferred.order.row.saturating_add(order.row);
+        all.entry(id).or_default().add(ChangeOrder { cause, row }, values);
+    }
 }
 
 /// Lets the lock of a referenced key pass the fences of its table. Those of a new index or foreign key are only for writers.
@@ -100,7 +185,12 @@ fn locks_parent(parent: TableId, context: &ExecContext) -> Result<bool, SqlError
     }
 }
 
-/// Checks new values before the end of the statement if there are many of them.
+/// Checks new values before the end of the statement if there are many of them. Those without a referenced row remain queued
+/// if a routine or an action can still change that.
+///
+/// # Errors
+///
+/// 23503 for the first of the others.
 pub async fn check_early(table: &TableDescriptor, context: &ExecContext) -> Result<(), SqlError> {
     let root = |oid| {
         context
@@ -116,16 +206,32 @@ pub async fn check_early(table: &TableDescriptor, context: &ExecContext) -> Resu
         return Ok(());
     }
     let catalog = context.catalog()?;
+    let mut missing = Vec::new();
     for (id, values) in values {
-        let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
-        if context.open.constraint_modes().borrow().is_deferred(&link.key) {
-            context.open.deferred().borrow_mut().added.entry(id).or_default().extend(values);
+        let Some((_, key)) = find_key(&catalog, id) else { continue };
+        if context.open.constraint_modes().borrow().is_deferred(key) {
+            defer(id, key, RowStage::AddedReference, values.into_sorted(), &[], context);
             continue;
         }
-
-        if let Some(missing) = find_missing(&link, &values.rows, true, context).await? {
-            return Err(link.missing(missing, context));
-        }
+        let Some(link) = ForeignLink::find(&catalog, id)?.map(Rc::new) else { continue };
+        let (orders, rows) = values.into_sorted();
+        let lacks = lack_rows(&link, &rows, true, context).await?;
+        let checks = orders.into_iter().zip(rows).zip(lacks).filter(|(_, lacks)| *lacks);
+        missing.extend(checks.map(|((order, row), _)| (order, Rc::clone(&link), row)));
+    }
+    let mut pending = context.references.borrow_mut();
+    if !context.nesting.allows_writes.get()
+        && pending.order.cause == 0
+        && pending.replaced.is_empty()
+        && let Some((_, link, row)) = missing.iter().min_by_key(|check| (check.0, check.1.key.oid))
+    {
+        return Err(link.missing(row, context));
+    }
+    pending.missing_count = missing.len();
+    for (order, link, row) in missing {
+        // A value that is checked again is charged again. The doubled delay keeps the sum below twice the memory.
+        context.charge(row_bytes(&row))?;
+        pending.added.entry(link.id()).or_default().add(order, row);
     }
     Ok(())
 }

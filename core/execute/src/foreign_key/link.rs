@@ -57,6 +57,15 @@ pub(super) struct ReferencedKeys {
     pub(super) rows: Vec<usize>,
 }
 
+/// Returns a foreign key with its table, or `None` if it does not exist any more.
+pub(super) fn find_key(
+    catalog: &Catalog,
+    id: ForeignKeyId,
+) -> Option<(&Rc<TableDescriptor>, &ForeignKeyDescriptor)> {
+    let Some(Relation::Table(child)) = catalog.relation_by_oid(id.0) else { return None };
+    Some((child, child.foreign_keys.iter().find(|key| key.oid == id.1)?))
+}
+
 fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
     ids.iter().map(|id| table.columns.iter().position(|column| column.id == *id)).collect()
 }
@@ -123,10 +132,7 @@ impl ForeignLink {
 
     /// Returns a foreign key of the catalog, or `None` if it does not exist any more.
     pub(super) fn find(catalog: &Catalog, id: ForeignKeyId) -> Result<Option<Self>, SqlError> {
-        let Some(Relation::Table(child)) = catalog.relation_by_oid(id.0) else { return Ok(None) };
-        let Some(key) = child.foreign_keys.iter().find(|key| key.oid == id.1) else {
-            return Ok(None);
-        };
+        let Some((child, key)) = find_key(catalog, id) else { return Ok(None) };
         match catalog.relation_by_oid(key.table) {
             Some(Relation::Table(parent)) => Self::new(catalog, child, key, parent).map(Some),
             _ => Ok(None), // dropped in this transaction
@@ -267,8 +273,8 @@ impl ForeignLink {
             .collect()
     }
 
-    /// Finds and locks the newest rows that refer to removed keys, each with the position of its key. `keys` are values
-    /// of the referenced columns. With a lock that permits no change, it stops at the first row.
+    /// Finds and locks the newest rows that refer to removed keys, each with the position of its key and in that order. `keys` are
+    /// values of the referenced columns. With a lock that permits no change, or with none, it returns one row for each key.
     pub(super) async fn lock_referring(
         &self,
         keys: &[Row],
@@ -278,8 +284,8 @@ impl ForeignLink {
         let txn = &context.open.txn;
         let memory_bytes = context.memory_bytes();
         // An action must not change a row that the snapshot lacks. SERIALIZABLE commits at a later timestamp instead.
-        let snapshot = (context.open.isolation == Isolation::RepeatableRead
-            && lock != LockMode::KeyShared)
+        let changes = !matches!(lock, LockMode::None | LockMode::KeyShared);
+        let snapshot = (context.open.isolation == Isolation::RepeatableRead && changes)
             .then(|| txn.read_timestamp());
         for _ in 0..LOOKS_MAX {
             // The view ends before triggers fire, because their reads must be validated.
@@ -289,8 +295,12 @@ impl ForeignLink {
             }
             let values = keys.iter().enumerate();
             let values = values.filter_map(|(at, key)| Some((at, self.as_child(key)?))).collect();
-            let mut rows = self.rows_with(values, lock == LockMode::KeyShared, context).await?;
-            if rows.is_empty() || self.lock_found(&mut rows, lock, context).await? {
+            let mut rows = self.rows_with(values, !changes, context).await?;
+            if rows.is_empty()
+                || lock == LockMode::None
+                || self.lock_found(&mut rows, lock, context).await?
+            {
+                rows.sort_by_key(|(at, _)| *at);
                 let newest = rows.iter().filter_map(|(_, row)| row.version).max();
                 return match snapshot.zip(newest) {
                     Some((snapshot, newest)) if snapshot < newest => {
@@ -345,19 +355,8 @@ impl ForeignLink {
         Ok(true)
     }
 
-    /// Fails with 23503 if a row refers to one of the removed keys. Waits for a transaction that is deleting that row.
-    pub(super) async fn check_unreferenced(
-        &self,
-        keys: &[Row],
-        context: &Rc<ExecContext>,
-    ) -> Result<(), SqlError> {
-        match self.lock_referring(keys, LockMode::KeyShared, context).await?.first() {
-            Some((at, _)) => Err(self.still_referenced(&keys[*at], context)),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the referring rows that have these values after their casts, each with the number of its values.
+    /// Returns the referring rows that have these values after their casts, each with the first number of its values. With
+    /// `only_one`, it returns one row for each number.
     pub(super) async fn rows_with(
         &self,
         values: Vec<(usize, Row)>,
@@ -367,8 +366,9 @@ impl ForeignLink {
         if values.is_empty() {
             return Ok(Vec::new());
         }
-        let wanted: BTreeMap<Vec<u8>, usize> = values
+        let mut wanted: BTreeMap<Vec<u8>, usize> = values
             .iter()
+            .rev()
             .map(|(at, key)| Ok((self.compared(key)?, *at)))
             .collect::<Result<_, SqlError>>()?;
         let values: Vec<Row> = values.into_iter().map(|(_, key)| key).collect();
@@ -378,14 +378,15 @@ impl ForeignLink {
         while let Some(rows) = scanner.next(&run).await? {
             for row in rows {
                 let row_values = [self.child_values(&row.values)];
-                let Some(at) =
-                    wanted.get(&self.compared(&self.cast_rows(&row_values, context)[0])?)
-                else {
-                    continue;
+                let compared = self.compared(&self.cast_rows(&row_values, context)[0])?;
+                let at = match only_one {
+                    true => wanted.remove(&compared),
+                    false => wanted.get(&compared).copied(),
                 };
+                let Some(at) = at else { continue };
                 context.charge(row_bytes(&row.values))?;
-                found.push((*at, row));
-                if only_one {
+                found.push((at, row));
+                if wanted.is_empty() {
                     return Ok(found);
                 }
             }
@@ -449,20 +450,29 @@ impl ForeignLink {
             .constraint(table, name)
     }
 
-    /// Returns the error 23503 for a removed key with referring rows.
-    fn still_referenced(&self, values: &[Datum], context: &ExecContext) -> SqlError {
+    /// Returns the error for a removed key with referring rows: 23001 for RESTRICT, and otherwise 23503.
+    pub(super) fn still_referenced(
+        &self,
+        values: &[Datum],
+        restricts: bool,
+        context: &ExecContext,
+    ) -> SqlError {
         let child = &self.child.descriptor.name;
         let parent = &self.parent.descriptor.name;
         let name = &self.key.name;
+        let (state, rule, verb) = match restricts {
+            true => (sqlstate::RESTRICT_VIOLATION, "RESTRICT setting of ", "is"),
+            false => (sqlstate::FOREIGN_KEY_VIOLATION, "", "is still"),
+        };
         let message = format!(
-            "update or delete on table \"{parent}\" violates foreign key constraint \"{name}\" on \
+            "update or delete on table \"{parent}\" violates {rule}foreign key constraint \"{name}\" on \
              table \"{child}\""
         );
         let key = Self::shown(&self.parent, &self.parent_columns, values, context);
         self.child
             .descriptor
-            .violation(sqlstate::FOREIGN_KEY_VIOLATION, message)
-            .detail(format!("{key} is still referenced from table \"{child}\"."))
+            .violation(state, message)
+            .detail(format!("{key} {verb} referenced from table \"{child}\"."))
             .constraint(child, name)
     }
 

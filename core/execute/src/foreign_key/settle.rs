@@ -1,65 +1,123 @@
-//! Performs the actions and checks of foreign keys after the changes of a statement.
+//! Runs the queue of a statement, and that of its transaction: AFTER triggers, and the checks and actions of foreign keys.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::action;
-use super::check::check_added;
-use super::link::ForeignLink;
+use super::check::defer;
+use super::link::find_key;
+use super::schedule::{KeySchedule, KeyTask};
 use crate::exclusion::check_new;
-use crate::trigger;
-use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_planner::catalog::snapshot::Relation;
+use crate::trigger::{self, RowStage};
+use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::references::{
-    ConstraintModes, ForeignKeyId, KeyValues, NewEntries, PendingReferences,
+    ChangeOrder, ConstraintModes, ForeignKeyId, NewEntries, PendingReferences,
 };
 use shardforge_sql::store::table_access::TableAccess;
-use shardforge_value::datum::Row;
 
-/// Maximum number of actions that follow one statement, counted by table.
-const ACTIONS_MAX: usize = 10_000;
-
-/// Performs the actions and checks for all changes since the last call. Deferred checks wait for
-/// [`settle_deferred`].
+/// Runs the events of all changes since the last call, and those that they cause. The memory of the statement limits their
+/// number. Deferred ones wait for [`settle_deferred`].
 ///
 /// # Errors
 ///
-/// 23503 if a foreign key is violated, and errors of the changes that an action makes.
+/// 23503 or 23001 if a foreign key is violated, and the errors of actions and triggers.
 pub async fn finish_statement(context: &Rc<ExecContext>) -> Result<(), SqlError> {
-    if context.references.borrow().is_empty() && context.nesting.events.borrow().is_empty() {
-        return Ok(());
+    while !context.references.borrow().is_empty() || !context.nesting.events.borrow().is_empty() {
+        Box::pin(run_queued(context)).await?;
     }
-    Box::pin(async {
-        perform_actions(context).await?;
-        let pending = std::mem::take(&mut *context.references.borrow_mut());
-        let modes = context.open.constraint_modes().borrow().clone();
-        check(pending, &modes, context).await?;
-        trigger::fire_queued(context).await
-    })
-    .await
+    context.nesting.changes.borrow_mut().clear();
+    Ok(())
 }
 
-/// Performs the deferred checks of the transaction, except those that `modes` still defer.
+/// Runs the events that are queued now. Those of the rows that their actions change remain for the next call.
+async fn run_queued(context: &Rc<ExecContext>) -> Result<(), SqlError> {
+    let PendingReferences { added, replaced, mut entries, order, .. } = context.references.take();
+    let modes = context.open.constraint_modes().borrow().clone();
+    let catalog = context.open.catalog().await?;
+    if !entries.is_empty() {
+        Box::pin(check_entries(&mut entries, RowStage::EarlyTrigger, &modes, context)).await?;
+    }
+
+    // Pass the deferred events to the transaction, and schedule the others.
+    let (triggers, deferred) = trigger::take_queued(context)?;
+    let mut schedule = KeySchedule::new(Rc::clone(&catalog));
+    for (id, values) in added {
+        match find_key(&catalog, id).filter(|(_, key)| modes.is_deferred(key)) {
+            Some((_, key)) => {
+                defer(id, key, RowStage::AddedReference, values.into_sorted(), &deferred, context)
+            }
+            None => schedule.add_checks(id, KeyTask::Added, values)?,
+        }
+    }
+    for (table, rows) in replaced {
+        Box::pin(schedule.add_replaced(table, rows, &modes, &deferred, context)).await?;
+    }
+    schedule.number_actions();
+    let earlier_rows = context.open.deferred().borrow().order.row;
+    context.open.deferred().borrow_mut().order.row = earlier_rows.saturating_add(order.row);
+
+    // `None` stands for the end of the queue.
+    for due in triggers.into_iter().map(Some).chain([None]) {
+        let place = due.as_ref().map(trigger::place_of);
+        schedule.run_until(place, context).await?;
+        if !entries.is_empty() && place.is_none_or(|place| place.1 == RowStage::LateTrigger) {
+            Box::pin(check_entries(&mut entries, RowStage::LateTrigger, &modes, context)).await?;
+        }
+        if let Some(due) = due {
+            trigger::fire_event(&due, context).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs the deferred checks and triggers of the transaction in their order, except those that `modes` still defer. That
+/// includes the events that the triggers cause. The memory of the session limits their number.
 ///
 /// # Errors
 ///
-/// 23503 if a foreign key is violated.
+/// 23503 if a foreign key is violated, and the errors of triggers.
 pub async fn settle_deferred(
     context: &Rc<ExecContext>,
     modes: &ConstraintModes,
 ) -> Result<(), SqlError> {
-    if context.open.routines.borrow().has_pending_triggers() {
-        Box::pin(trigger::fire_deferred(modes, context)).await?;
-        context.open.catalog().await?;
+    let state = &context.open.routines;
+    if state.borrow().has_pending_triggers() {
+        context.allow_nested_writes();
     }
-    // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
-    let deferred = context.open.deferred();
-    let is_final = context.open.txn.savepoint_count() == 0;
-    let pending = if is_final { deferred.take() } else { deferred.borrow().clone() };
-    if pending.is_empty() {
-        return Ok(());
+    let mut from = 0;
+    loop {
+        // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
+        let deferred = context.open.deferred();
+        let is_final = context.open.txn.savepoint_count() == 0;
+        let mut pending = if is_final { deferred.take() } else { deferred.borrow().clone() };
+        deferred.borrow_mut().order = pending.order;
+        let mut entries = std::mem::take(&mut pending.entries);
+        let mut schedule =
+            deferred_schedule(pending, modes, context.open.catalog().await?, context)?;
+
+        // The events that these triggers cause belong to the next round.
+        let triggers = from..state.borrow().events.len();
+        let mut has_fired = false;
+        for at in triggers.clone() {
+            context.tick(1).await;
+            let Some(due) = trigger::take_deferred(at, modes, context) else { continue };
+            let end = (ChangeOrder { cause: at as u32 + 1, row: 0 }, RowStage::EarlyTrigger, 0);
+            Box::pin(schedule.run_until(Some(end), context)).await?;
+            Box::pin(trigger::run(&due, context)).await?;
+            has_fired = true;
+        }
+        Box::pin(schedule.run_until(None, context)).await?;
+        Box::pin(check_entries(&mut entries, RowStage::LateTrigger, modes, context)).await?;
+        if !has_fired {
+            break;
+        }
+        from = triggers.end;
     }
-    Box::pin(check(pending, modes, context)).await
+    if let Some(tables) = &mut state.borrow_mut().checked_tables {
+        Rc::make_mut(tables).retain(|(_, key, initially)| modes.defers(*key, Some(*initially)));
+    }
+    Ok(())
 }
 
 /// Performs the deferred checks of a table before its rows are converted or moved. They could not find the rows later.
@@ -84,31 +142,54 @@ pub async fn settle_table(table: u32, context: &ExecContext) -> Result<(), SqlEr
     }
     let mut immediate = ConstraintModes::default();
     immediate.set_all(false);
-    Box::pin(check(pending, &immediate, &Rc::new(context.child(Rc::from([]))))).await
+    let context = Rc::new(context.child(Rc::from([])));
+    Box::pin(async {
+        check_entries(&mut pending.entries, RowStage::LateTrigger, &immediate, &context).await?;
+        deferred_schedule(pending, &immediate, catalog, &context)?.run_until(None, &context).await
+    })
+    .await
 }
 
-async fn perform_actions(context: &Rc<ExecContext>) -> Result<(), SqlError> {
-    for _ in 0..ACTIONS_MAX {
-        let next = context.references.borrow_mut().take_replaced();
-        let Some((table, rows)) = next else { return Ok(()) };
-        action::perform(table, rows, context).await?;
-    }
-    let message = "stack depth limit exceeded";
-    let detail =
-        format!("The actions of foreign keys have changed more than {ACTIONS_MAX} tables.");
-    Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).detail(detail))
-}
-
-async fn check(
+/// Returns the schedule for checks that were deferred. Those that `modes` still defer return to the transaction.
+fn deferred_schedule(
     pending: PendingReferences,
     modes: &ConstraintModes,
-    context: &Rc<ExecContext>,
-) -> Result<(), SqlError> {
-    let catalog = context.catalog()?;
-    let PendingReferences { added, removed, entries, .. } = pending;
+    catalog: Rc<Catalog>,
+    context: &ExecContext,
+) -> Result<KeySchedule, SqlError> {
+    let mut schedule = KeySchedule::new(Rc::clone(&catalog));
+    let deferred = &mut *context.open.deferred().borrow_mut();
+    for (task, all, kept) in [
+        (KeyTask::NoAction, pending.removed, &mut deferred.removed),
+        (KeyTask::Added, pending.added, &mut deferred.added),
+    ] {
+        for (id, values) in all {
+            match find_key(&catalog, id).is_some_and(|(_, key)| modes.is_deferred(key)) {
+                true => drop(kept.insert(id, values)),
+                false => schedule.add_checks(id, task, values)?,
+            }
+        }
+    }
+    Ok(schedule)
+}
 
-    // Check the new entries of exclusion constraints and deferrable keys. Deferred checks are kept for later.
-    for (oid, NewEntries { keys, security }) in entries {
+/// Removes and checks the new entries of exclusion constraints and deferrable keys that are due at a stage. Deferred checks are
+/// kept for later. As in PostgreSQL, a deferrable constraint comes after the foreign keys unless it is the primary key.
+async fn check_entries(
+    entries: &mut BTreeMap<u32, NewEntries>,
+    stage: RowStage,
+    modes: &ConstraintModes,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let is_due = |oid: &u32, _: &mut NewEntries| {
+        let index = catalog.relation_by_oid(*oid).and_then(Relation::index);
+        stage == RowStage::LateTrigger
+            || index.is_none_or(|index| {
+                index.options.deferred.is_none() || index.options.is_adopted_key
+            })
+    };
+    for (oid, NewEntries { keys, security }) in Vec::from_iter(entries.extract_if(.., is_due)) {
         let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else { continue };
         if modes.defers(oid, table.indexes[*at].options.deferred) {
             context.open.deferred().borrow_mut().keys_of(oid, security).extend(keys);
@@ -119,39 +200,5 @@ async fn check(
                 .await?;
         }
     }
-
-    // No row may still refer to a removed key.
-    for (id, values) in removed {
-        let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
-        if modes.is_deferred(&link.key) {
-            context.open.deferred().borrow_mut().removed.entry(id).or_default().extend(values);
-        } else {
-            check_removed(&link, values, context).await?;
-        }
-    }
-
-    // Each added reference must have its row.
-    for (id, values) in added {
-        let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
-        if modes.is_deferred(&link.key) {
-            context.open.deferred().borrow_mut().added.entry(id).or_default().extend(values);
-        } else {
-            check_added(&link, &values, context).await?;
-        }
-    }
     Ok(())
-}
-
-/// Checks that no row refers to removed keys. A key that exists again may have references.
-async fn check_removed(
-    link: &ForeignLink,
-    values: KeyValues,
-    context: &Rc<ExecContext>,
-) -> Result<(), SqlError> {
-    let view = context.open.txn.view_newest().await?;
-    let found = super::check::exist(link, &values.rows, false, context).await?;
-    drop(view);
-    let gone = values.rows.into_iter().zip(found).filter(|(_, exists)| !exists);
-    let gone: Vec<Row> = gone.map(|(row, _)| row).collect();
-    link.check_unreferenced(&gone, context).await
 }

@@ -210,6 +210,7 @@ impl TableWriter<'_> {
         if !arrives {
             self.enter_holder(old)?;
             self.note_replaced(old, None)?;
+            self.context.references.borrow_mut().next_row();
         }
         Ok(arrives)
     }
@@ -217,15 +218,19 @@ impl TableWriter<'_> {
     /// Inserts a row that has left its partition into the current one.
     pub(super) async fn move_row(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
         let destination = Rc::clone(&self.access);
-        self.enter_holder(old)?;
-        self.note_replaced(old, Some((&destination.descriptor, new)))?;
-        self.enter(destination);
         self.capture_moved(1, new)?;
         let first = self.first_stamp;
         self.first_stamp = old.stamp.updated(first);
         let inserted = self.insert_checked(new).await;
         self.first_stamp = first;
-        inserted
+        inserted?;
+
+        // The actions of foreign keys come after the triggers of both partitions.
+        self.enter_holder(old)?;
+        self.note_replaced(old, Some((&destination.descriptor, new)))?;
+        self.context.references.borrow_mut().next_row();
+        self.enter(destination);
+        Ok(())
     }
 }
 

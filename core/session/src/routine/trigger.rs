@@ -100,7 +100,7 @@ pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Dat
         .clauses
         .tables
         .iter()
-        .zip(due.tables.iter().flat_map(|transition_tables| transition_tables.iter()))
+        .zip(due.changes.iter().filter_map(|(changes, _)| changes.tables.get()).flatten())
     {
         let Some(name) = name else { continue };
         context.tick(rows.listed().len()).await;

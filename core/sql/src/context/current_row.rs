@@ -149,7 +149,8 @@ pub fn find(context: &ExecContext, name: Option<&str>, table: u32) -> Result<Cur
     Ok(CurrentRow { id: ids[at].clone(), snapshot, first_change: tracking.first_change })
 }
 
-/// Fails with 55006 if an open cursor of the transaction reads a table. `verb` names the statement that would change it.
+/// Fails with 55006 if an open cursor of the transaction reads a table, or if deferred checks of foreign keys wait for its rows.
+/// `verb` names the statement that would change it.
 pub fn check_no_cursor(
     context: &ExecContext,
     table: &TableDescriptor,
@@ -160,12 +161,14 @@ pub fn check_no_cursor(
     lines.extend(
         context.open.routines.borrow().all_cursors().map(|cursor| Rc::clone(&cursor.result.line)),
     );
-    if lines.iter().any(|line| line.tracking.used.contains(&table.id)) {
-        let message = format!(
-            "cannot {verb} \"{}\" because it is being used by active queries in this session",
-            table.name
-        );
-        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
-    }
-    Ok(())
+    let state = context.open.routines.borrow();
+    let reason = if lines.iter().any(|line| line.tracking.used.contains(&table.id)) {
+        "is being used by active queries in this session"
+    } else if state.checked_tables.iter().flat_map(|all| all.iter()).any(|key| key.0 == table.oid) {
+        "has pending trigger events"
+    } else {
+        return Ok(());
+    };
+    let message = format!("cannot {verb} \"{}\" because it {reason}", table.name);
+    Err(SqlError::new(sqlstate::OBJECT_IN_USE, message))
 }

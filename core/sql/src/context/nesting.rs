@@ -8,13 +8,14 @@
 
 use super::authority::PlanAccess;
 use super::held::HeldMemory;
+use super::references::ChangeOrder;
 use super::security::SecurityContext;
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::datum::{Datum, Row};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 
 use super::calls::CallPlace;
@@ -31,12 +32,26 @@ pub struct TriggerEvent {
     pub security: Rc<SecurityContext>,
     pub old: Option<Row>,
     pub new: Option<Row>,
-    /// The old and the new transition table, as arrays of rows. They are set when the trigger fires.
-    pub tables: Option<Rc<[Datum; 2]>>,
+    pub order: ChangeOrder,
+    /// For a statement trigger or one with transition tables: its changes, and their `statement_count` when it was queued.
+    pub changes: Option<(Rc<TableChanges>, u32)>,
 }
 
-/// The OID of a table and an event, with the old and the new rows.
-type TransitionRows = ((u32, u8), [Vec<Datum>; 2]);
+/// The changes of one kind to one table, by a statement and by the actions of its foreign keys. They share their statement
+/// triggers and transition tables. Changes after the first use of those tables get a new value.
+#[derive(Default)]
+pub struct TableChanges {
+    /// The OID of the table, and the event.
+    pub key: (u32, u8),
+    /// Whether the BEFORE STATEMENT triggers have fired.
+    pub has_begun: Cell<bool>,
+    /// How often the AFTER STATEMENT triggers were queued. Only the last events fire.
+    pub statement_count: Cell<u32>,
+    /// The old and the new rows, until they become `tables`.
+    pub rows: RefCell<[Vec<Datum>; 2]>,
+    /// The old and the new transition table, as arrays of rows.
+    pub tables: OnceCell<[Datum; 2]>,
+}
 
 #[derive(Default)]
 pub struct Nesting {
@@ -59,10 +74,8 @@ pub struct Nesting {
     /// The tables of this statement and those around it. Their definitions must not change.
     pub tables: RefCell<Vec<TableId>>,
     pub events: RefCell<Vec<TriggerEvent>>,
-    /// The old and new rows for transition tables, by the OID of the table and the event.
-    pub transitions: RefCell<Vec<TransitionRows>>,
-    /// The tables and events whose BEFORE STATEMENT triggers have fired.
-    pub begun_events: RefCell<Vec<(u32, u8)>>,
+    /// The changes of tables with triggers.
+    pub changes: RefCell<Vec<Rc<TableChanges>>>,
     /// With a change in WITH: the rows that a part of the statement has replaced.
     pub replaced: RefCell<Option<BTreeSet<Key>>>,
     /// For the condition of a policy: the role whose privileges its subqueries have.

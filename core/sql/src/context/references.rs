@@ -1,7 +1,7 @@
 //! Changes of rows that foreign keys must check: at the end of the statement, or of the transaction if the constraint
 //! is deferred.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::security::SecurityContext;
@@ -16,24 +16,35 @@ use shardforge_value::expr::are_identical;
 /// Identifies a foreign key: the number of its table, and its own.
 pub type ForeignKeyId = (u32, u32);
 
+/// The place of a changed row among those whose checks, actions and triggers are queued.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ChangeOrder {
+    /// The number of the action that has changed the row, from 1. It is 0 for the statement itself. For a deferred check it
+    /// is the number of deferred triggers before it.
+    pub cause: u32,
+    /// The number of rows that were changed earlier.
+    pub row: u32,
+}
+
 /// Values of the columns of one foreign key, each once.
 #[derive(Clone, Debug, Default)]
 pub struct KeyValues {
-    pub rows: Vec<Row>,
+    rows: Vec<(ChangeOrder, Row)>,
     encoded: BTreeSet<Vec<u8>>,
 }
 
 impl KeyValues {
     /// Adds the values of a row, unless they are there already.
-    pub fn add(&mut self, values: Row) {
+    pub fn add(&mut self, order: ChangeOrder, values: Row) {
         if self.encoded.insert(encoded(&values)) {
-            self.rows.push(values);
+            self.rows.push((order, values));
         }
     }
 
-    /// Adds all values of another list.
-    pub fn extend(&mut self, others: Self) {
-        others.rows.into_iter().for_each(|values| self.add(values));
+    /// Returns the places of the rows in ascending order, and their values.
+    pub fn into_sorted(mut self) -> (Vec<ChangeOrder>, Vec<Row>) {
+        self.rows.sort_unstable_by_key(|row| row.0);
+        self.rows.into_iter().unzip()
     }
 }
 
@@ -47,6 +58,7 @@ pub fn encoded(values: &[Datum]) -> Vec<u8> {
 /// A row that was deleted or updated.
 #[derive(Clone, Debug)]
 pub struct ReplacedRow {
+    pub order: ChangeOrder,
     pub old: Row,
     /// `None` if it was deleted.
     pub new: Option<Row>,
@@ -70,7 +82,11 @@ pub struct PendingReferences {
     /// New entries of exclusion constraints and deferrable keys, by the OID of the index.
     pub entries: BTreeMap<u32, NewEntries>,
     /// Replaced rows of tables with references, by the number of the table.
-    replaced: VecDeque<(u32, Vec<ReplacedRow>)>,
+    pub replaced: BTreeMap<u32, Vec<ReplacedRow>>,
+    /// The place of the row that is being changed.
+    pub order: ChangeOrder,
+    /// The number of values in `added` that an early check has found missing. They delay the next one.
+    pub missing_count: usize,
     count: usize,
 }
 
@@ -97,22 +113,18 @@ impl PendingReferences {
             let values = values_of(table, key, row);
             let is_new = old.is_none_or(|old| !are_identical(&values_of(table, key, old), &values));
             if is_new && !values.iter().all(Datum::is_null) {
-                self.added.entry((table.oid, key.oid)).or_default().add(values);
+                self.added.entry((table.oid, key.oid)).or_default().add(self.order, values);
                 self.count += 1;
+            } else if old.is_none() && key.deferrable {
+                // A deferred check of nulls cannot fail, but it prevents changes of the table's definition.
+                self.added.entry((table.oid, key.oid)).or_default();
             }
         }
     }
 
-    /// Records a row to which other rows may refer.
-    pub fn replace(&mut self, table: u32, row: ReplacedRow) {
-        match self.replaced.back_mut() {
-            Some((last, rows)) if *last == table => rows.push(row),
-            _ => self.replaced.push_back((table, vec![row])),
-        }
-    }
-
-    pub fn take_replaced(&mut self) -> Option<(u32, Vec<ReplacedRow>)> {
-        self.replaced.pop_front()
+    /// Ends the change of a row. Later events come after all of its own.
+    pub fn next_row(&mut self) {
+        self.order.row = self.order.row.saturating_add(1);
     }
 
     /// Returns the new values if there are so many that they should be checked now. Those of keys that refer to a written
@@ -122,10 +134,10 @@ impl PendingReferences {
         table: &TableDescriptor,
         is_written: impl Fn(u32) -> bool,
     ) -> BTreeMap<ForeignKeyId, KeyValues> {
-        if self.count < knob::references_checked_early() {
+        if self.count < knob::references_checked_early() + self.missing_count {
             return BTreeMap::new();
         }
-        self.count = 0;
+        (self.count, self.missing_count) = (0, 0);
         let is_own = |id: &ForeignKeyId| {
             let key = table.foreign_keys.iter().find(|key| (table.oid, key.oid) == *id);
             key.is_none_or(|key| is_written(key.table))

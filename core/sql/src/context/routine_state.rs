@@ -1,6 +1,6 @@
 //! What routines leave in their transaction: open cursors, open large objects and deferred triggers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -129,6 +129,10 @@ type LargeObjects = BTreeMap<i32, (Rc<OpenLargeObject>, u64)>;
 /// The open cursors, by compartment and name. Marks share the map until it changes.
 type Cursors = Option<Rc<BTreeMap<Compartment, BTreeMap<String, RoutineCursor>>>>;
 
+/// The tables with deferred checks: the OID of a table, that of a foreign key, and whether the key is initially deferred.
+/// Savepoints share the set until it changes.
+type CheckedTables = Option<Rc<BTreeSet<(u32, u32, bool)>>>;
+
 /// The event of a deferred trigger.
 pub struct DeferredEvent {
     /// The event.
@@ -150,6 +154,7 @@ pub struct RoutineState {
     pub events: Vec<DeferredEvent>,
     /// The positions in `events` in the order of firing.
     pub fired: Vec<usize>,
+    pub checked_tables: CheckedTables,
     /// Whether a procedure has begun the transaction, and has run no query in it.
     pub is_fresh: bool,
     /// Set by the first use of `ctid` or of a cursor.
@@ -163,6 +168,7 @@ pub struct RoutineSavepoint {
     events: usize,
     replacements: u64,
     fired: usize,
+    checked_tables: CheckedTables,
 }
 
 /// The state before a statement.
@@ -240,6 +246,7 @@ impl RoutineState {
             events: self.events.len(),
             replacements: self.replacements.as_ref().map_or(0, |replacements| replacements.next),
             fired: self.fired.len(),
+            checked_tables: self.checked_tables.clone(),
         }
     }
 
@@ -249,6 +256,7 @@ impl RoutineState {
             self.events[at].has_fired = false;
         }
         self.events.truncate(mark.events);
+        self.checked_tables.clone_from(&mark.checked_tables);
         self.replacements
             .iter_mut()
             .for_each(|replacements| replacements.roll_back(mark.replacements));

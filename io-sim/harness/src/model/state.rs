@@ -27,6 +27,7 @@ pub(super) const BODY: usize = 6;
 /// A column that is added and dropped.
 pub(super) const X: usize = 7;
 
+pub(super) const RESTRICTED: &str = "23001";
 pub(super) const NULL_VALUE: &str = "23502";
 pub(super) const DANGLING: &str = "23503";
 pub(super) const DUPLICATE: &str = "23505";
@@ -269,7 +270,7 @@ impl Interpreter {
                 }
             }
         }
-        self.fail_if(is_restricted, DANGLING);
+        self.fail_if(is_restricted, RESTRICTED);
         self.write(child, &edits);
     }
 

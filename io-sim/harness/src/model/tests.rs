@@ -6,7 +6,7 @@ use shardforge_core::base::time::Mono;
 
 use super::claims::{Received, Transcript, check_audit, claims};
 use super::order::search;
-use super::state::{B, DANGLING, DUPLICATE, K, R, Tables, Tuple, V, with};
+use super::state::{B, DANGLING, DUPLICATE, K, R, RESTRICTED, Tables, Tuple, V, with};
 use super::state::{Interpreter, ParentLink, Returned, Sentence, Uniqueness, Verb};
 use super::transactions::Guarantee;
 use crate::history::Span;
@@ -134,7 +134,10 @@ fn foreign_keys_have_their_actions() {
         model.rules(1).link = Some(ParentLink { parent: 0, on_delete: "", on_update, is_deferred });
         model.store(1, &[(None, Some(with(row(9, 0), R, Some(1))))]);
         model.run(&put(Some(1), row(3, 0)).0, false);
-        (model.rows(1).find_map(|row| row[R]), model.errors == [DANGLING])
+        (
+            model.rows(1).find_map(|row| row[R]),
+            model.errors == [if on_update == "RESTRICT" { RESTRICTED } else { DANGLING }],
+        )
     };
     assert_eq!(moved("CASCADE", false), (Some(3), false));
     assert_eq!(moved("SET NULL", false), (None, false));

@@ -315,6 +315,11 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Expand { input, calls, ordinality } => {
             Box::new(ExpandOp::new(single(input), calls.clone(), *ordinality))
         }
+        PhysicalPlan::Scan(scan) if let Some(filter) = volatile_filter(scan) => {
+            let rows =
+                PhysicalPlan::Scan(Rc::new(TableScan { filter: None, ..TableScan::clone(scan) }));
+            selection(single(&rows), filter.clone())
+        }
         PhysicalPlan::Counted { input, actual } => counted(build_lazy(input), actual.clone()),
         PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build_lazy)),
         PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, true)),
@@ -334,6 +339,7 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
             PhysicalPlan::Expand { input, calls, .. } => {
                 (input, calls.iter().any(SetCall::is_volatile))
             }
+            PhysicalPlan::Scan(scan) => return volatile_filter(scan).is_some(),
             PhysicalPlan::Counted { input, .. } => (input, false),
             PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),
             PhysicalPlan::Lock { .. } => return true,
@@ -344,6 +350,12 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
         }
         plan = input;
     }
+}
+
+/// Returns the filter of a scan if it is volatile, and if an operator above the scan can apply it in its place.
+fn volatile_filter(scan: &TableScan) -> Option<&Expr> {
+    let is_plain = scan.limit.is_none() && scan.actual.is_none() && !scan.table.has_parts();
+    scan.filter.as_ref().filter(|filter| is_plain && filter.is_volatile())
 }
 
 /// Runs a plan inside another one and returns its first `count` rows. Only the memory of these rows stays charged to

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::build::build;
+use crate::build::{build, build_lazy};
 use crate::columnar::spill::buffered;
 use crate::operator::{BoxOperator, collect};
 use crate::planned::Planned;
@@ -47,7 +47,20 @@ pub struct Cursor {
 
 impl Cursor {
     /// Starts a plan. A statement that writes is completed when this returns.
-    pub async fn start(planned: &Rc<Planned>, context: &Rc<ExecContext>) -> Result<Self, SqlError> {
+    pub fn start(
+        planned: &Rc<Planned>,
+        context: &Rc<ExecContext>,
+    ) -> impl Future<Output = Result<Self, SqlError>> {
+        Self::start_as(planned, context, false)
+    }
+
+    /// As [`Self::start`]. With `is_lazy`, a query locks rows and calls volatile functions only for the rows that are fetched,
+    /// also if these functions write.
+    pub async fn start_as(
+        planned: &Rc<Planned>,
+        context: &Rc<ExecContext>,
+        is_lazy: bool,
+    ) -> Result<Self, SqlError> {
         if context.open.has_own_catalog() {
             Box::pin(context.open.catalog()).await?;
         }
@@ -93,8 +106,13 @@ impl Cursor {
         let mut changed = match &planned.plan.root {
             _ if !planned.plan.changes.is_empty() => Box::pin(dml::change_all(&cursor.run)).await,
             // A query that only reads returns its rows on demand. A point lookup needs no operators.
-            PlanRoot::Query(plan) if !planned.calls_writers => {
-                match point::rows(plan, planned, &cursor.run).await? {
+            PlanRoot::Query(plan) if !planned.calls_writers || is_lazy => {
+                let build = if is_lazy { build_lazy } else { build };
+                let rows = match is_lazy && planned.calls_volatile {
+                    true => None,
+                    false => point::rows(plan, planned, &cursor.run).await?,
+                };
+                match rows {
                     Some(rows) => cursor.held = rows.into(),
                     None => (cursor.operator, cursor.command) = (Some(build(plan)), command),
                 }

@@ -554,6 +554,12 @@ impl Session {
     /// Protects suspended portals from what command numbers do not hide: bulk loads and schema changes. Before a statement
     /// that is not planned, the portals read their remaining rows into memory.
     pub(crate) async fn settle_portals(&mut self, next: &Statement) -> Result<(), SqlError> {
+        if let Some(open) =
+            self.transactions.open.as_ref().filter(|open| open.routines.borrow().has_queries())
+            && next.properties().runner != Runner::Plan
+        {
+            Box::pin(self.finish_routine_queries(&Rc::clone(open))).await?;
+        }
         let running = |portal: &Portal| {
             matches!(portal.state, PortalState::Running(_) | PortalState::Declared(_))
         };

@@ -16,7 +16,7 @@ use shardforge_parser::ast::{Fetch, Statement};
 use shardforge_planner::plan::Field;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::modes::Modes;
-use shardforge_sql::context::routine_state::RoutineCursor;
+use shardforge_sql::context::routine_state::{RoutineCursor, finish_queries, move_named};
 use shardforge_sql::context::routines::{TransactionControl, TransactionRequest};
 use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::context::wire::{Encoder, Formats};
@@ -141,6 +141,17 @@ impl Session {
         Some(fields.iter().map(|(name, ty)| plain(name, ty.clone())).collect())
     }
 
+    /// Lets the cursors of routines read their remaining rows.
+    pub(crate) async fn finish_routine_queries(
+        &mut self,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<(), SqlError> {
+        let context = self.context(open, &Rc::from([]));
+        let result =
+            Self::guarded(&self.inbox, self.statement_expiry(), finish_queries(&context)).await;
+        self.conclude(&context).and(result)
+    }
+
     /// Runs FETCH or MOVE, and returns its tag. Returns `None` if no routine has opened the cursor.
     pub(crate) async fn fetch_of_routine(
         &mut self,
@@ -153,11 +164,10 @@ impl Session {
         else {
             return Ok(None);
         };
-        let moved = open.routines.borrow_mut().advance(
-            self.settings.security().compartment,
-            name,
-            fetch.direction,
-        )?;
+        let context = self.context(&open, &Rc::from([]));
+        let work = move_named(name, fetch.direction, &context);
+        let moved = Self::guarded(&self.inbox, self.statement_expiry(), work).await;
+        let moved = self.conclude(&context).and(moved)?;
         let Some((RoutineCursor { result, .. }, places)) = moved else { return Ok(None) };
         let count = places.len();
         if fetch.is_move {
@@ -166,7 +176,6 @@ impl Session {
         if formats.is_none() {
             self.replies.push(ClientReply::RowDescription(describe(&fields, &Formats::All(0))));
         }
-        let context = self.context(&open, &Rc::from([]));
         let encoder = Encoder::new(
             formats,
             Rc::clone(&context.facts.zone),
@@ -174,7 +183,8 @@ impl Session {
             Some(&*context),
         );
         for at in places {
-            self.replies.row(fields.len(), |out| encoder.encode(&fields, &result.rows[at], out))?;
+            self.replies
+                .row(fields.len(), |out| encoder.encode(&fields, &result.rows.borrow()[at], out))?;
             self.flow_guarded().await?;
         }
         Ok(Some(format!("FETCH {count}")))

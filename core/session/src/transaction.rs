@@ -56,6 +56,17 @@ pub(crate) struct Transactions {
     activity: Rc<Activity>,
 }
 
+impl Drop for Transactions {
+    /// Closes the cursors of routines. Their queries would keep the transaction in memory.
+    fn drop(&mut self) {
+        if let Some(mut state) =
+            self.open.as_ref().and_then(|open| open.routines.try_borrow_mut().ok())
+        {
+            state.close_cursors();
+        }
+    }
+}
+
 impl Transactions {
     pub(crate) fn new(activity: Rc<Activity>) -> Self {
         Self {

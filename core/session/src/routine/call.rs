@@ -1,6 +1,7 @@
 //! Entry points: calls of routines, DO blocks, and the checks of domains.
 
 use super::frame::{CallFrame, CompiledCode};
+use super::open_query::RowDemand;
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -327,7 +328,7 @@ pub(super) async fn query_rows(text: &str, context: &ExecContext) -> Result<Datu
         context,
     )?;
     (frame.is_volatile, frame.context.nesting.is_read_only) = (false, true);
-    let result = StackChecked(Box::pin(frame.site(0, usize::MAX))).await;
+    let result = StackChecked(Box::pin(frame.site(0, RowDemand::All(usize::MAX)))).await;
     let result = context.absorb(&frame.context).and(result)?;
     let (Some(ty), mut all) = (result.ty, shardforge_value::types::bounds::ArrayBuilder::default())
     else {

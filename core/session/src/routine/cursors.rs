@@ -1,16 +1,18 @@
-//! OPEN, FETCH, MOVE and CLOSE in PL/pgSQL. OPEN reads all rows, with the role and the variables of that moment.
+//! OPEN, FETCH, MOVE and CLOSE in PL/pgSQL. The query runs with the role and the variables of OPEN, as FETCH needs its rows.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::frame::{CallFrame, ResultRows};
+use super::open_query::RowDemand;
 use super::query::row_type;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_execute::run::bytes_of;
 use shardforge_parser::ast::{FetchDirection, Scroll};
 use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, FetchStep};
 use shardforge_sql::context::objects::{CursorLine, KeptMemory, PortalCursor};
-use shardforge_sql::context::routine_state::{CursorRows, RoutineCursor};
+use shardforge_sql::context::routine_state::{CursorRows, RoutineCursor, move_named};
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 
@@ -66,7 +68,7 @@ impl CallFrame {
             self.assign(&AssignTarget::whole(variable), (name, DataType::Text)).await?;
         }
         let name = self.cursor_name(variable)?;
-        let result = self.query_as(query, usize::MAX, true).await?;
+        let result = self.query(query, RowDemand::Cursor).await?;
         let text = match query {
             CodeQuery::Static(site) => &*self.compiled.code.sites[*site].source.text,
             CodeQuery::Dynamic(..) => "",
@@ -122,8 +124,14 @@ impl CallFrame {
             is_closed: Default::default(),
             created: self.context.began,
         });
-        let result =
-            Rc::new(CursorRows { serial: state.next_serial(), ty, rows, line, _memory: memory });
+        let result = Rc::new(CursorRows {
+            serial: state.next_serial(),
+            ty,
+            rows: RefCell::new(rows),
+            rest: RefCell::new(result.rest),
+            line,
+            memory: RefCell::new(memory),
+        });
         Ok(state
             .cursors(self.context.facts.compartment)
             .entry(name)
@@ -138,21 +146,16 @@ impl CallFrame {
         fetch: &FetchStep,
         cursor: &mut RoutineCursor,
     ) -> Result<bool, SqlError> {
-        let places = {
-            let mut state = self.context.open.routines.borrow_mut();
-            let name = &cursor.result.line.name;
-            if state
-                .cursors(self.context.facts.compartment)
-                .get(name)
-                .is_some_and(|open| Rc::ptr_eq(&open.result, &cursor.result))
-                && let Some((moved, places)) =
-                    state.advance(self.context.facts.compartment, name, fetch.direction)?
-            {
-                *cursor = moved;
-                places
-            } else {
-                cursor.advance(fetch.direction, None)?
-            }
+        let name = &cursor.result.line.name;
+        let open = self.context.open.routines.borrow().cursor(self.context.facts.compartment, name);
+        let places = if open.is_some_and(|open| Rc::ptr_eq(&open.result, &cursor.result))
+            && let Some((moved, places)) = move_named(name, fetch.direction, &self.context).await?
+        {
+            *cursor = moved;
+            places
+        } else {
+            cursor.read_for(fetch.direction, &self.context).await?;
+            cursor.advance(fetch.direction, None)?
         };
         let Some(&at) = places.first() else { return Ok(false) };
         self.assign_row(&fetch.targets, &cursor.result.ty, Some(cursor.result.values(at)))
@@ -186,12 +189,7 @@ impl CallFrame {
         direction: FetchDirection,
         keep: usize,
     ) -> Result<ResultRows, SqlError> {
-        let moved = self.context.open.routines.borrow_mut().advance(
-            self.context.facts.compartment,
-            name,
-            direction,
-        )?;
-        let (ty, (count, rows)) = match moved {
+        let (ty, (count, rows)) = match move_named(name, direction, &self.context).await? {
             Some((RoutineCursor { result, .. }, places)) => {
                 let rows = places.iter().take(keep).map(|at| result.values(*at)).collect();
                 (Arc::clone(&result.ty), (places.len() as u64, rows))

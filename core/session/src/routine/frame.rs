@@ -27,6 +27,7 @@ use shardforge_pg_catalog::routine_signature;
 use shardforge_planner::catalog::stored::Resolutions;
 use shardforge_sql::context::calls::CallPlace;
 use shardforge_sql::context::current_row::CursorTracking;
+use shardforge_sql::context::routine_state::OpenQuery;
 use shardforge_sql::context::routines::TransactionControl;
 use std::rc::{Rc, Weak};
 
@@ -94,6 +95,8 @@ pub(super) struct ResultRows {
     pub(super) using: Vec<TypedValue>,
     /// Set if the rows end with ids of table rows.
     pub(super) tracking: Option<Box<CursorTracking>>,
+    /// The query of a loop or a cursor, if it may have further rows.
+    pub(super) rest: Option<Rc<dyn OpenQuery>>,
 }
 
 pub(super) struct CallFrame {

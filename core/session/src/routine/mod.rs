@@ -9,6 +9,7 @@ mod call;
 mod cursors;
 mod frame;
 mod interface;
+mod open_query;
 mod part;
 mod query;
 mod raise;

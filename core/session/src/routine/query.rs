@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
+use super::open_query::{RowDemand, rows};
 use super::simple::SimpleExpr;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::plan::Field;
@@ -16,16 +16,14 @@ use shardforge_sql::context::routines::TransactionRequest;
 
 use super::utility::{check_writable, create_table_as, has_own_query};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_execute::cursor::{Cursor, Fetched};
 use shardforge_execute::planned;
 use shardforge_execute::planned::{PlanFacts, Planned};
 use shardforge_execute::row_id::changed_too_often;
-use shardforge_execute::run::{Pending, bytes_of};
+use shardforge_execute::run::Pending;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::NamePrecedence;
 use shardforge_parser::ast::{Name, Query, Runner, Statement};
 use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId, SiteSource};
-use shardforge_sql::context::current_row::CursorTracking;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
@@ -38,7 +36,7 @@ impl CallFrame {
         if let Some(value) = self.simple_value(site)? {
             return Ok(value);
         }
-        let mut result = self.site(site, 2).await?;
+        let mut result = self.site(site, RowDemand::First(2)).await?;
         let Some([(_, ty)]) = result.ty.as_ref().map(|ty| ty.fields.as_slice()) else {
             let message = "query must return one column";
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
@@ -117,21 +115,11 @@ impl CallFrame {
         })
     }
 
-    /// Runs a statement, and keeps at most `keep` of its rows.
-    pub(super) fn query(
+    /// Runs a statement. For a cursor, the rows of EXECUTE end with the ids for WHERE CURRENT OF.
+    pub(super) async fn query(
         &self,
         query: &CodeQuery,
-        keep: usize,
-    ) -> impl Future<Output = Result<ResultRows, SqlError>> {
-        self.query_as(query, keep, false)
-    }
-
-    /// The same. With `is_cursor`, the rows of EXECUTE end with the ids for WHERE CURRENT OF.
-    pub(super) async fn query_as(
-        &self,
-        query: &CodeQuery,
-        keep: usize,
-        is_cursor: bool,
+        keep: RowDemand,
     ) -> Result<ResultRows, SqlError> {
         let (text, using) = match query {
             CodeQuery::Static(site) => return self.site(*site, keep).await,
@@ -171,9 +159,11 @@ impl CallFrame {
 
         // Run each statement of the text. The result is that of the last one.
         let work = async {
-            for mut parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
+            let all = self.context.services.parsed(&text, shardforge_parser::parse).await?;
+            for (later, mut parsed) in (0..all.len()).rev().zip(all) {
+                let keep = if later == 0 { keep } else { RowDemand::All(0) };
                 if let Statement::Query(query) = &mut parsed.statement {
-                    query.is_cursor = is_cursor;
+                    query.is_cursor = keep == RowDemand::Cursor;
                 }
                 let plan = |facts: &PlanFacts| {
                     planned::plan_with(
@@ -188,7 +178,7 @@ impl CallFrame {
                 result = self.context.holding(bytes, run).await?;
             }
             // INTO keeps two rows. Its errors may show the values of USING.
-            if keep == 2 {
+            if keep == RowDemand::All(2) {
                 result.using = values
                     .iter()
                     .cloned()
@@ -218,7 +208,7 @@ impl CallFrame {
         result
     }
 
-    pub(super) async fn site(&self, site: SiteId, keep: usize) -> Result<ResultRows, SqlError> {
+    pub(super) async fn site(&self, site: SiteId, keep: RowDemand) -> Result<ResultRows, SqlError> {
         let values = self.slots.iter().map(|slot| slot.value.clone()).collect();
         let code_site = &self.compiled.code.sites[site];
         let plan = |facts: &PlanFacts| self.plan(site, facts);
@@ -317,7 +307,7 @@ impl CallFrame {
         statement: &'a Statement,
         values: Rc<[Datum]>,
         plan: &'a dyn Fn(&PlanFacts) -> Result<Rc<Planned>, SqlError>,
-        keep: usize,
+        keep: RowDemand,
     ) -> Pending<'a, ResultRows> {
         Box::pin(async move {
             let open = &self.context.open;
@@ -398,29 +388,6 @@ pub(super) fn check_parameters(planned: &Planned, context: &ExecContext) -> Resu
     Ok(())
 }
 
-async fn rows(
-    planned: &Rc<Planned>,
-    context: &Rc<ExecContext>,
-    keep: usize,
-) -> Result<ResultRows, SqlError> {
-    check_parameters(planned, context)?;
-    let mut cursor = Cursor::start(planned, context).await?;
-    let mut rows = VecDeque::new();
-    while (keep == 0 || rows.len() < keep)
-        && let Fetched::Rows(mut batch) = cursor.next(u64::MAX).await?
-    {
-        batch.truncate(keep - rows.len());
-        context.charge(bytes_of(&batch))?;
-        rows.extend(batch);
-    }
-    let ty = cursor.fields().map(row_type);
-    // Only a whole result can become a cursor.
-    let begin =
-        || CursorTracking::begin(&planned.plan.fields, &planned.tables, context).map(Box::new);
-    let tracking = (keep == usize::MAX && !planned.tables.is_empty()).then(begin).transpose()?;
-    Ok(ResultRows { ty, rows, tracking, count: Some(cursor.count()), using: Vec::new() })
-}
-
 /// Returns the type of the rows of a result.
 pub(super) fn row_type(fields: &[Field]) -> Arc<RowType> {
     let rules = TypeRules::of_fields(fields.iter().map(shardforge_planner::bind::variable_rules));
@@ -447,7 +414,7 @@ impl CallFrame {
         self.exchange(control.as_deref(), TransactionRequest::Continue).await;
         self.context.nesting.control.set(control.clone());
         let compiled = Rc::clone(&self.compiled);
-        let result = self.site(site, 1).await?;
+        let result = self.site(site, RowDemand::All(1)).await?;
         self.exchange(control.as_deref(), TransactionRequest::Continue).await;
         let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };
         let planned = self.plan(site, &PlanFacts::held(&self.context)?)?;

@@ -1,6 +1,7 @@
 //! The interpreter for the statements of PL/pgSQL.
 
 use super::frame::{CallFrame, ResultRows, VariableSlot};
+use super::open_query::RowDemand;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
 use shardforge_execute::run::{StackChecked, bytes_of, row_bytes};
@@ -16,6 +17,9 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::dimensions::stacked;
 use shardforge_value::types::record::{Record, RowType};
 use std::sync::Arc;
+
+/// The numbers of rows that a FOR loop computes before its body gets them: at its start, and later. They are PostgreSQL's.
+const LOOP_ROWS: [usize; 2] = [10, 50];
 
 /// What happens after a statement.
 pub(super) enum CodeFlow {
@@ -74,7 +78,7 @@ impl CallFrame {
             CodeStep::ReturnNext(None) => self.emit(self.output()?)?,
             CodeStep::ReturnNext(Some(site)) => self.emit(self.value_to_return(*site).await?)?,
             CodeStep::ReturnQuery(query) => {
-                self.emit_all(self.query(query, usize::MAX).await?).await?
+                self.emit_all(self.query(query, RowDemand::All(usize::MAX)).await?).await?
             }
             CodeStep::Declare(variable, ty, value) => self.declare(*variable, ty, *value).await?,
             CodeStep::Assign(target, site) => {
@@ -87,7 +91,7 @@ impl CallFrame {
             CodeStep::Raise(raise) => self.raise(raise).await?,
             CodeStep::RaiseAgain => return Err(self.handled("RAISE without parameters")?.clone()),
             CodeStep::Assert(condition, message) => self.assert(*condition, *message).await?,
-            CodeStep::Perform(site) => self.count(self.site(*site, 0).await?.count),
+            CodeStep::Perform(site) => self.count(self.site(*site, RowDemand::All(0)).await?.count),
             CodeStep::Run { query, into, strict } => self.run_into(query, into, *strict).await?,
             CodeStep::Diagnostics(items) => {
                 for (target, name) in items {
@@ -188,17 +192,28 @@ impl CallFrame {
             return Ok(());
         }
 
-        // Run the statement. INTO keeps two rows, which is enough to detect that there are too many.
-        let mut result = self.query(query, if into.is_empty() { 0 } else { 2 }).await?;
-        let count =
-            if into.is_empty() { result.count } else { Some(result.rows.len().min(1) as u64) };
+        // Run the statement. Two rows are enough to detect that INTO has too many. EXECUTE never ends a query early.
+        let changes = matches!(query, CodeQuery::Static(site) if !matches!(self.compiled.code.sites[*site].statement, Statement::Query(_)));
+        let keep = match query {
+            _ if into.is_empty() => RowDemand::All(0),
+            CodeQuery::Dynamic(..) => RowDemand::All(2),
+            CodeQuery::Static(_)
+                if strict || changes || self.context.has_extra_check("too_many_rows") =>
+            {
+                RowDemand::First(2)
+            }
+            CodeQuery::Static(_) => RowDemand::First(1),
+        };
+        let mut result = self.query(query, keep).await?;
         match query {
-            CodeQuery::Static(_) => self.count(count),
-            CodeQuery::Dynamic(..) => self.row_count = count.unwrap_or(0),
+            CodeQuery::Static(_) if into.is_empty() => self.count(result.count),
+            CodeQuery::Static(_) => self.count(Some(result.rows.len().min(1) as u64)),
+            CodeQuery::Dynamic(..) => {
+                self.row_count = result.count.unwrap_or(result.rows.len() as u64)
+            }
         }
 
         // Check the number of rows, and assign the first one. A statement that changes rows may return at most one.
-        let changes = matches!(query, CodeQuery::Static(site) if !matches!(self.compiled.code.sites[*site].statement, Statement::Query(_)));
         let fails = |state, message: &str| {
             self.with_parameters(SqlError::new(state, message), query, &result.using)
         };
@@ -256,11 +271,11 @@ impl CallFrame {
 
     async fn result(&mut self, site: SiteId) -> Result<CodeFlow, SqlError> {
         let keep = match (&self.returns, &self.set) {
-            (DataType::Void, _) => 0,
-            (_, None) => 1,
-            (_, Some(_)) => usize::MAX,
+            (DataType::Void, _) => RowDemand::All(0),
+            (_, None) => RowDemand::First(1),
+            (_, Some(_)) => RowDemand::All(usize::MAX),
         };
-        if keep == 1
+        if keep == RowDemand::First(1)
             && !matches!(self.returns, DataType::Row(_) | DataType::Record)
             && let Some(value) = self.simple_value(site)?
         {
@@ -294,9 +309,21 @@ impl CallFrame {
         Ok(())
     }
 
-    /// Reads all rows of a loop or cursor.
-    async fn kept(&self, query: &CodeQuery) -> Result<ResultRows, SqlError> {
-        let mut result = self.query(query, usize::MAX).await?;
+    /// Returns how many rows a FOR loop computes at once. Code that may commit computes each one when it is needed.
+    fn loop_rows(&self, is_start: bool) -> usize {
+        if self.control.is_some() { 1 } else { LOOP_ROWS[usize::from(!is_start)] }
+    }
+
+    /// Starts the query of a FOR loop. Without a row, the targets become null.
+    async fn begin_rows(
+        &mut self,
+        query: &CodeQuery,
+        targets: &[AssignTarget],
+    ) -> Result<ResultRows, SqlError> {
+        let mut result = self.query(query, RowDemand::Loop(self.loop_rows(true))).await?;
+        if let Some(ty) = result.ty.as_ref().filter(|_| result.rows.is_empty()) {
+            self.assign_row(targets, ty, None).await?;
+        }
         self.context.charge(bytes_of(result.rows.make_contiguous())).map(|()| result)
     }
 
@@ -304,14 +331,22 @@ impl CallFrame {
         self.context.release(result.rows.iter().map(|row| row_bytes(row)).sum());
     }
 
+    /// Assigns the next row of a FOR loop. Returns false at its end.
     async fn fetch(
         &mut self,
         result: &mut ResultRows,
         targets: &[AssignTarget],
     ) -> Result<bool, SqlError> {
-        let (Some(ty), row) = (&result.ty, result.rows.pop_front()) else { return Ok(false) };
-        let found = row.as_ref().inspect(|row| self.context.release(row_bytes(row))).is_some();
-        self.assign_row(targets, ty, row).await.map(|()| found)
+        if result.rows.is_empty()
+            && let Some(query) = &result.rest
+        {
+            let rows = query.read(self.loop_rows(false), &self.context).await?;
+            self.context.charge(bytes_of(&rows))?;
+            result.rows = rows.into();
+        }
+        let (Some(ty), Some(row)) = (&result.ty, result.rows.pop_front()) else { return Ok(false) };
+        self.context.release(row_bytes(&row));
+        self.assign_row(targets, ty, Some(row)).await.map(|()| true)
     }
 
     async fn begin<'k>(&mut self, kind: &'k LoopKind) -> Result<Iteration<'k>, SqlError> {
@@ -329,7 +364,9 @@ impl CallFrame {
                     Box::pin(self.open(fetch.cursor, &query, Scroll::Unspecified)).await?,
                 )
             }
-            LoopKind::Rows(targets, query) => Iteration::Rows(targets, self.kept(query).await?),
+            LoopKind::Rows(targets, query) => {
+                Iteration::Rows(targets, self.begin_rows(query, targets).await?)
+            }
             LoopKind::Count { variable, reverse, from, to, by } => {
                 // The bounds and the step are evaluated only once.
                 let next = bound(*from).await?;
@@ -415,9 +452,7 @@ impl CallFrame {
         match iteration {
             Iteration::Cursor(fetch, cursor) => Box::pin(self.next_of_loop(fetch, cursor)).await,
             Iteration::While(condition) => self.holds(*condition).await,
-            Iteration::Rows(targets, result) => {
-                Ok(!result.rows.is_empty() && self.fetch(result, targets).await?)
-            }
+            Iteration::Rows(targets, result) => self.fetch(result, targets).await,
             Iteration::Count { variable, next, last, by } => {
                 let value = std::mem::replace(next, *next + *by);
                 self.slots[*variable] =

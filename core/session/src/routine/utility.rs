@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use super::call::restrict_value;
 use super::frame::{CallFrame, ResultRows};
+use super::open_query::RowDemand;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_ddl as ddl;
 use shardforge_execute::constraint_modes::set_constraints;
@@ -20,6 +21,7 @@ use shardforge_parser::ast::{
 use shardforge_planner::bind::rules_in;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::modes::Modes;
+use shardforge_sql::context::routine_state::finish_queries;
 use shardforge_sql::context::routines::{TransactionControl, TransactionRequest};
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -31,7 +33,7 @@ impl CallFrame {
         &self,
         statement: &Statement,
         plan: &dyn Fn(&PlanFacts) -> Result<Rc<Planned>, SqlError>,
-        keep: usize,
+        keep: RowDemand,
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
         let properties = statement.properties();
@@ -62,10 +64,9 @@ impl CallFrame {
             }
             Statement::Explain(wanted) => return explained(wanted, plan, context).await,
             Statement::DeclareCursor(declare) if !declare.hold && !declare.binary => {
-                // Read all rows now, as OPEN does.
                 let query = Statement::Query(declare.query.clone());
                 let result = self
-                    .statement(&query, Rc::clone(&context.parameters), plan, usize::MAX)
+                    .statement(&query, Rc::clone(&context.parameters), plan, RowDemand::Cursor)
                     .await?;
                 self.add_cursor(declare.name.text.clone(), "", result, declare.scroll)?;
                 context.open.volatile.forbid_repeat();
@@ -75,7 +76,7 @@ impl CallFrame {
                     .fetch_from(
                         &fetch.name.text,
                         fetch.direction,
-                        if fetch.is_move { 0 } else { keep },
+                        if fetch.is_move { 0 } else { keep.rows_max() },
                     )
                     .await;
             }
@@ -98,6 +99,9 @@ impl CallFrame {
             _ if properties.runner == Runner::Schema => {
                 check_writable(statement, context)?;
                 context.open.volatile.forbid_repeat();
+                if !statement.may_end_transaction() {
+                    finish_queries(context).await?;
+                }
                 ddl::run(statement, context).await?;
                 if !statement.may_end_transaction() {
                     context.open.catalog().await?;
@@ -114,7 +118,7 @@ impl CallFrame {
         name: &Name,
         args: &[Expr],
         into: Option<&CreateTableAs>,
-        keep: usize,
+        keep: RowDemand,
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
         // Find the prepared statement in the session, and parse its text again.
@@ -192,6 +196,9 @@ impl CallFrame {
         let message = match self.control.clone() {
             None => "invalid transaction termination",
             Some(control) if self.guards == 0 => {
+                // The loops around the statement outlast the transaction.
+                self.context.open.routines.borrow_mut().close_cursors();
+                finish_queries(&self.context).await?;
                 self.exchange(Some(&control), TransactionRequest::End { commits, chain }).await;
                 return Ok(());
             }
@@ -256,9 +263,8 @@ fn column(name: &str, values: Vec<Datum>) -> ResultRows {
     ResultRows {
         ty: Some(ty),
         count: Some(count),
-        using: Vec::new(),
-        tracking: None,
         rows: values.into_iter().map(|value| vec![value]).collect(),
+        ..ResultRows::default()
     }
 }
 

@@ -77,10 +77,7 @@ impl super::execution::ExecContext {
         check: &str,
         error: impl FnOnce(&str) -> SqlError,
     ) -> Result<(), SqlError> {
-        let is_in = |setting: &str| {
-            let list = self.settings().show(setting).unwrap_or_default().to_ascii_lowercase();
-            list.split(',').any(|listed_check| [check, "all"].contains(&listed_check.trim()))
-        };
+        let is_in = |setting| self.lists_check(setting, check);
         if is_in("plpgsql.extra_errors") {
             return Err(error("extra_errors"));
         }
@@ -88,5 +85,17 @@ impl super::execution::ExecContext {
             self.notice(crate::protocol::NoticeSeverity::Warning, error("extra_warnings"));
         }
         Ok(())
+    }
+
+    /// Whether [`Self::extra_check`] would report a check.
+    pub fn has_extra_check(&self, check: &str) -> bool {
+        ["plpgsql.extra_errors", "plpgsql.extra_warnings"]
+            .iter()
+            .any(|setting| self.lists_check(setting, check))
+    }
+
+    fn lists_check(&self, setting: &str, check: &str) -> bool {
+        let list = self.settings().show(setting).unwrap_or_default().to_ascii_lowercase();
+        list.split(',').any(|listed_check| [check, "all"].contains(&listed_check.trim()))
     }
 }

@@ -107,8 +107,8 @@ pub fn find(context: &ExecContext, name: Option<&str>, table: u32) -> Result<Cur
         context.open.routines.borrow_mut().cursors(context.facts.compartment).get(name).cloned();
     let line = match opened {
         Some(cursor) => {
-            let row =
-                usize::try_from(cursor.position - 1).ok().and_then(|at| cursor.result.rows.get(at));
+            let rows = cursor.result.rows.borrow();
+            let row = usize::try_from(cursor.position - 1).ok().and_then(|at| rows.get(at));
             cursor.result.line.tracking.set_current(row);
             Some(Rc::clone(&cursor.result.line))
         }

@@ -1,9 +1,13 @@
 //! What routines leave in their transaction: open cursors, open large objects and deferred triggers.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
+
+use super::execution::ExecContext;
 use super::nesting::TriggerEvent;
 use super::objects::{CursorLine, KeptMemory};
 use super::replacements::Replacements;
@@ -13,26 +17,47 @@ use shardforge_kv::txn::advisory::Compartment;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_parser::ast::FetchDirection;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::record::RowType;
 
 /// The memory of a cursor or descriptor in its map, in bytes.
 const ENTRY_BYTES: usize = 128;
+
+/// The most rows that a cursor requests before it counts their memory.
+const READ_ROWS_MAX: usize = 1_024;
+
+/// The query of a FOR loop or of OPEN, while it may have further rows. `reader` receives the notices of its routines.
+pub trait OpenQuery {
+    /// Returns the next rows: at least `count`, or fewer at the end. Fails with 55000 if the query is running or has failed.
+    fn read<'a>(
+        &'a self,
+        count: usize,
+        reader: &'a ExecContext,
+    ) -> LocalBoxFuture<'a, Result<Vec<Row>, SqlError>>;
+
+    /// Computes all remaining rows for later calls of `read`, unless the query is running or has failed.
+    fn finish_reading<'a>(
+        &'a self,
+        reader: &'a ExecContext,
+    ) -> LocalBoxFuture<'a, Result<(), SqlError>>;
+}
 
 /// The result of OPEN.
 pub struct CursorRows {
     /// The result of [`RoutineState::next_serial`].
     pub serial: u64,
     pub ty: Arc<RowType>,
-    pub rows: Vec<Row>,
+    /// The rows that were read so far.
+    pub rows: RefCell<Vec<Row>>,
+    pub rest: RefCell<Option<Rc<dyn OpenQuery>>>,
     pub line: Rc<CursorLine>,
-    pub _memory: KeptMemory,
+    pub memory: RefCell<KeptMemory>,
 }
 
 impl CursorRows {
     /// Returns a row without the ids of table rows.
     pub fn values(&self, at: usize) -> Row {
-        self.rows[at][..self.ty.fields.len()].to_vec()
+        self.rows.borrow()[at][..self.ty.fields.len()].to_vec()
     }
 }
 
@@ -47,23 +72,68 @@ pub struct RoutineCursor {
 }
 
 impl RoutineCursor {
-    /// Moves the cursor. Returns the indexes of the rows that FETCH returns. Fails with 55000 if NO SCROLL forbids it.
+    /// Reads the rows of the query that a move needs.
+    ///
+    /// # Errors
+    ///
+    /// Those of the query, and 53200 if the rows exceed the memory of the session.
+    pub async fn read_for(
+        &self,
+        direction: FetchDirection,
+        reader: &ExecContext,
+    ) -> Result<(), SqlError> {
+        let CursorRows { rows, rest, line, memory, .. } = &*self.result;
+        let from = self.position as usize;
+        let mut missing =
+            usize::try_from(self.target(direction, i64::MAX / 2) - self.position).unwrap_or(0);
+        let mut seen = from;
+        while let Some(query) = { rest.borrow().clone() } {
+            // Count the rows that are there. A locking cursor skips some.
+            {
+                let state = reader.open.routines.borrow();
+                let rows = rows.borrow();
+                let counts = |row: &&Row| !line.tracking.skips(row, state.replacements.as_deref());
+                missing -= rows.iter().skip(seen).filter(counts).take(missing).count();
+                seen = rows.len();
+            }
+            if missing == 0 {
+                break;
+            }
+            let count = missing.min(READ_ROWS_MAX);
+            let new = query.read(count, reader).await?;
+            if new.len() < count {
+                rest.take();
+            }
+            let bytes =
+                new.iter().flatten().map(Datum::size_bytes).sum::<usize>() + size_of_val(&new[..]);
+            rows.borrow_mut().extend(new);
+            memory.borrow_mut().add(bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the position after a move. Position 0 is before the first row, and `end` is after the last one.
+    fn target(&self, direction: FetchDirection, end: i64) -> i64 {
+        match direction {
+            FetchDirection::Forward(count) | FetchDirection::Relative(count) => {
+                self.position.saturating_add(count)
+            }
+            FetchDirection::Absolute(number @ ..0) => end + number,
+            FetchDirection::Absolute(number) => number.saturating_add(self.skipped),
+        }
+        .clamp(0, end)
+    }
+
+    /// Moves the cursor, after [`Self::read_for`]. Returns the indexes of the rows that FETCH returns. Fails with 55000 if NO SCROLL forbids it.
     pub fn advance(
         &mut self,
         direction: FetchDirection,
         changes: Option<&Replacements>,
     ) -> Result<Vec<usize>, SqlError> {
-        // Compute the target. Position 0 is before the first row, and `end` is after the last one.
         let from = self.position;
-        let end = self.result.rows.len() as i64 + 1;
-        let to = match direction {
-            FetchDirection::Forward(count) | FetchDirection::Relative(count) => {
-                from.saturating_add(count)
-            }
-            FetchDirection::Absolute(number @ ..0) => end + number,
-            FetchDirection::Absolute(number) => number.saturating_add(self.skipped),
-        }
-        .clamp(0, end);
+        let rows = self.result.rows.borrow();
+        let end = rows.len() as i64 + 1;
+        let to = self.target(direction, end);
         if !self.result.line.is_scrollable
             && (to < from || matches!(direction, FetchDirection::Absolute(..0)))
         {
@@ -73,7 +143,7 @@ impl RoutineCursor {
             )
             .hint("Declare it with SCROLL option to enable backward scan."));
         }
-        let CursorRows { rows, line, .. } = &*self.result;
+        let line = &self.result.line;
 
         // A locking cursor skips the rows that the transaction has changed since it was opened.
         if line.tracking.is_locking && from < to {
@@ -150,6 +220,8 @@ pub struct RoutineState {
     large_objects: Option<Rc<LargeObjects>>,
     /// How many cursors and large objects were opened.
     opened: u64,
+    /// The queries of loops and cursors. Those that have ended remain until the list is full.
+    queries: Vec<Weak<dyn OpenQuery>>,
     /// The deferred triggers.
     pub events: Vec<DeferredEvent>,
     /// The positions in `events` in the order of firing.
@@ -193,27 +265,32 @@ impl RoutineState {
         Rc::make_mut(self.cursors.get_or_insert_default()).entry(compartment).or_default()
     }
 
+    /// Returns a copy of the cursor with a name.
+    pub fn cursor(&self, compartment: Compartment, name: &str) -> Option<RoutineCursor> {
+        self.cursors.as_ref()?.get(&compartment)?.get(name).cloned()
+    }
+
+    /// Closes all cursors. Call this at the end of the transaction, because their queries refer to it.
+    pub fn close_cursors(&mut self) {
+        self.cursors = None;
+    }
+
+    /// Records a query for [`finish_queries`].
+    pub fn add_query(&mut self, query: &Rc<dyn OpenQuery>) {
+        if self.queries.len() == self.queries.capacity() {
+            self.queries.retain(|query| 0 < query.strong_count());
+        }
+        self.queries.push(Rc::downgrade(query));
+    }
+
+    /// Whether [`finish_queries`] may have work.
+    pub fn has_queries(&self) -> bool {
+        !self.queries.is_empty()
+    }
+
     /// Returns the cursors of all compartments.
     pub fn all_cursors(&self) -> impl Iterator<Item = &RoutineCursor> {
         self.cursors.iter().flat_map(|all| all.values()).flat_map(BTreeMap::values)
-    }
-
-    /// As [`RoutineCursor::advance`], and also returns the moved cursor. Returns `None` if none has the name.
-    pub fn advance(
-        &mut self,
-        compartment: Compartment,
-        name: &str,
-        direction: FetchDirection,
-    ) -> Result<Option<(RoutineCursor, Vec<usize>)>, SqlError> {
-        let Some(cursor) = self
-            .cursors
-            .as_mut()
-            .and_then(|all| Rc::make_mut(all).get_mut(&compartment)?.get_mut(name))
-        else {
-            return Ok(None);
-        };
-        let places = cursor.advance(direction, self.replacements.as_deref())?;
-        Ok(Some((cursor.clone(), places)))
     }
 
     pub fn large_objects(&mut self) -> &mut LargeObjects {
@@ -274,4 +351,43 @@ impl RoutineState {
         self.cursors = mark.cursors;
         self.large_objects = mark.large_objects;
     }
+}
+
+/// Moves the cursor of a routine. Returns the moved cursor and the indexes of the rows of FETCH, or `None` if no cursor has the name.
+///
+/// # Errors
+///
+/// Those of [`RoutineCursor::read_for`] and [`RoutineCursor::advance`].
+pub async fn move_named(
+    name: &str,
+    direction: FetchDirection,
+    context: &ExecContext,
+) -> Result<Option<(RoutineCursor, Vec<usize>)>, SqlError> {
+    let compartment = context.facts.compartment;
+    let found = context.open.routines.borrow().cursor(compartment, name);
+    let Some(mut cursor) = found else { return Ok(None) };
+    cursor.read_for(direction, context).await?;
+    let mut state = context.open.routines.borrow_mut();
+    let places = cursor.advance(direction, state.replacements.as_deref())?;
+
+    // A routine of the query may have closed the cursor.
+    let open = state.cursors(compartment).get_mut(name);
+    if let Some(open) = open.filter(|open| Rc::ptr_eq(&open.result, &cursor.result)) {
+        (open.position, open.skipped) = (cursor.position, cursor.skipped);
+    }
+    Ok(Some((cursor, places)))
+}
+
+/// Lets the queries of all loops and cursors of routines compute their remaining rows. A later change of the schema or the end
+/// of the transaction cannot affect them then.
+///
+/// # Errors
+///
+/// Those of the queries.
+pub async fn finish_queries(context: &ExecContext) -> Result<(), SqlError> {
+    let queries = context.open.routines.borrow().queries.clone();
+    for query in queries.iter().filter_map(Weak::upgrade) {
+        query.finish_reading(context).await?;
+    }
+    Ok(())
 }

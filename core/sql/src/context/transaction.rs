@@ -459,6 +459,7 @@ impl OpenTransaction {
     /// 40001 for a conflict, 23505 for a duplicate key, 42501 if a change of the catalog is no longer permitted, and
     /// 40003 if the outcome is unknown. 25006 if no majority is reachable before the commit has begun.
     pub async fn commit(&self, services: &Services) -> Result<(), SqlError> {
+        self.routines.borrow_mut().close_cursors();
         if services.source.lacks_majority() && self.txn.has_writes() {
             Box::pin(self.abort(services)).await;
             return Err(write_without_majority("COMMIT"));
@@ -509,6 +510,7 @@ impl OpenTransaction {
 
     /// Rolls the transaction back.
     pub async fn abort(&self, services: &Services) {
+        self.routines.borrow_mut().close_cursors();
         self.drop_uncommitted_values(services, 0);
         self.roll_back().await;
         self.forget_numbers(services);

@@ -8,14 +8,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use shardforge_base::limit;
+use shardforge_base::time::Mono;
 use shardforge_base::trace::TraceParent;
 use shardforge_kv::step::StepHandle;
 use shardforge_sql::context::heap::HeapLimit;
+use shardforge_sql::context::objects::SessionObjects;
 use shardforge_sql::context::services::{Services, SessionSignal};
 use shardforge_sql::protocol::ClientRequest;
 
@@ -58,6 +60,10 @@ pub(crate) struct Inbox {
     pub(crate) trace_parent: Cell<Option<TraceParent>>,
     /// Stops a statement that holds too much memory.
     pub(crate) heap: HeapLimit,
+    /// Those of the session, if its routines may catch a cancellation.
+    pub(crate) objects: RefCell<Weak<SessionObjects>>,
+    /// The deadline of the last statement whose routine has caught its timeout.
+    pub(crate) caught_deadline: Cell<Option<Mono>>,
     waker: RefCell<Option<Waker>>,
 }
 

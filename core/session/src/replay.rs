@@ -221,10 +221,11 @@ impl Session {
 /// Whether an error means that the transaction has had no effect and may succeed if it is repeated. Clients must learn of
 /// deadlocks, so these do not count.
 fn is_conflict(error: &SqlError) -> bool {
-    matches!(
-        error.state,
-        sqlstate::SERIALIZATION_FAILURE | sqlstate::STATEMENT_RETRY | sqlstate::SCHEMA_RETRY
-    )
+    !error.is_raised
+        && matches!(
+            error.state,
+            sqlstate::SERIALIZATION_FAILURE | sqlstate::STATEMENT_RETRY | sqlstate::SCHEMA_RETRY
+        )
 }
 
 /// Whether a rollback undoes all effects of a statement, so that it can run again.

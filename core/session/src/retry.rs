@@ -84,8 +84,12 @@ impl Session {
             is_undone |= repeats == Repeats::Statement && writes == self.write_count();
             let has_effects =
                 self.objects.has_ended_transaction.take() || self.effects() != effects;
-            // The notices before an error that is no conflict are sent.
-            let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
+            // The notices before an error that is no conflict are sent. An error of RAISE is never a conflict.
+            let is_final = if error.state.as_str().starts_with("40") {
+                error.is_raised
+            } else {
+                self.has_notices
+            };
             let may_repeat =
                 repeats != Repeats::Never && !has_effects && !is_final && self.replies.rewind(mark);
             let is_local =

@@ -50,8 +50,8 @@ pub(crate) type Flow = Result<(), End>;
 pub(crate) struct Expiry {
     clock: StepHandle,
     at: Mono,
-    /// Whether `transaction_timeout` ends first. It ends the session, too.
-    is_of_transaction: bool,
+    /// The end of `transaction_timeout`. It ends the session, too.
+    transaction: Option<Mono>,
     timer: Option<Sleep>,
 }
 
@@ -61,7 +61,12 @@ impl Expiry {
     }
 
     fn error(&self) -> SqlError {
-        if self.is_of_transaction { transaction_timed_out() } else { timed_out() }
+        if self.transaction == Some(self.at) { transaction_timed_out() } else { timed_out() }
+    }
+
+    /// Returns the timeout that remains after a routine has caught that of the statement.
+    fn after_statement(self) -> Option<Self> {
+        Some(Self { at: self.transaction?, timer: None, ..self })
     }
 
     fn timer(&mut self) -> Pin<&mut Sleep> {
@@ -123,6 +128,7 @@ impl Session {
         let activity = Activity::new(Rc::clone(&advisory), now);
         let no_database = DatabaseDescriptor::default();
         let objects = Rc::new(SessionObjects::new(instance.services.config.heap.clone()));
+        inbox.objects.replace(Rc::downgrade(&objects));
         Self {
             services: Rc::clone(&instance.services),
             instance,
@@ -413,24 +419,24 @@ impl Session {
         let mut work = pin!(work);
         let mut expiry = expiry;
         poll_fn(|context| {
-            if let Some(signal) = inbox.signal() {
-                return Poll::Ready(Err(stopped_by(signal)));
-            }
-            if let Some(over) = expiry.as_ref().filter(|expiry| expiry.is_over()) {
-                return Poll::Ready(Err(over.error()));
-            }
+            let over = expiry.take_if(|expiry| expiry.is_over());
+            let handlers = match (inbox.signal(), over) {
+                (None, None) => None,
+                (signal, over) => Some(pass_to_routine(inbox, signal, over, &mut expiry)?),
+            };
             let polled = if LIMITS_HEAP {
                 inbox.heap.poll(context, || inbox.queued_bytes(), |task| work.as_mut().poll(task))
             } else {
                 work.as_mut().poll(context)
             };
+            if let Some(error) = handlers.and_then(|objects| objects.cancellation.take()) {
+                return Poll::Ready(Err(error));
+            }
             if polled.is_ready() {
                 return polled;
             }
-            if let Some(expiry) = &mut expiry
-                && expiry.timer().poll(context).is_ready()
-            {
-                return Poll::Ready(Err(expiry.error()));
+            if expiry.as_mut().is_some_and(|expiry| expiry.timer().poll(context).is_ready()) {
+                context.waker().wake_by_ref();
             }
             inbox.watch(context.waker());
             Poll::Pending
@@ -451,12 +457,13 @@ impl Session {
 
     /// Returns the timeout of the running statement, if there is one.
     pub(crate) fn statement_expiry(&self) -> Option<Expiry> {
-        let statement = self.statement_deadline;
+        let statement =
+            self.statement_deadline.filter(|at| self.inbox.caught_deadline.get() != Some(*at));
         let transaction = self.transaction_deadline();
         let is_of_transaction = transaction.is_some_and(|end| statement.is_none_or(|at| end <= at));
         let at = if is_of_transaction { transaction? } else { statement? };
         let clock = self.services.clock.clone();
-        Some(Expiry { clock, at, is_of_transaction, timer: None })
+        Some(Expiry { clock, at, transaction, timer: None })
     }
 
     /// Starts the timeout of a statement and drops earlier cancel requests.
@@ -474,6 +481,7 @@ impl Session {
     pub(crate) fn end_running(&mut self) {
         self.inbox.end_running();
         self.statement_deadline = None;
+        self.inbox.caught_deadline.set(None);
         self.services.clock.resume_foreground();
     }
 
@@ -585,6 +593,37 @@ fn timed_out() -> SqlError {
 fn transaction_timed_out() -> SqlError {
     let message = "terminating connection due to transaction timeout";
     SqlError::new(sqlstate::TRANSACTION_TIMEOUT, message)
+}
+
+/// Passes the error for a signal, or for a timeout that is `over`, to the innermost block of a routine that catches it. Returns
+/// the objects in which that block finds it. `expiry` becomes the timeout that remains.
+///
+/// # Errors
+///
+/// That error, if no block catches it.
+#[cold]
+fn pass_to_routine(
+    inbox: &Inbox,
+    signal: Option<Signal>,
+    over: Option<Expiry>,
+    expiry: &mut Option<Expiry>,
+) -> Result<Rc<SessionObjects>, SqlError> {
+    let error = signal
+        .map(stopped_by)
+        .or_else(|| over.as_ref().map(Expiry::error))
+        .unwrap_or_else(timed_out);
+    let is_caught = |objects: &Rc<SessionObjects>| {
+        0 < objects.cancel_handlers.get() && error.state == sqlstate::QUERY_CANCELED
+    };
+    let Some(objects) = inbox.objects.borrow().upgrade().filter(is_caught) else {
+        return Err(error);
+    };
+    if let Some(over) = over {
+        inbox.caught_deadline.set(Some(over.at));
+        *expiry = over.after_statement();
+    }
+    objects.cancellation.replace(Some(error));
+    Ok(objects)
 }
 
 fn stopped_by(signal: Signal) -> SqlError {

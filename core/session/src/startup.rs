@@ -77,6 +77,9 @@ impl Session {
     ) -> Flow {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
         self.is_job = matches!(entrance, Entrance::Call(caller) if caller.is_job);
+        if self.is_job {
+            self.inbox.objects.take(); // no routine may outlast the timeout of a job
+        }
         self.observed.is_hidden = matches!(entrance, Entrance::Call(caller) if caller.is_node);
 
         // Authenticate a connection. The caller of the API is already authenticated.

@@ -13,6 +13,7 @@ mod code_rights;
 mod copy_options;
 mod counters;
 mod encodings;
+mod handlers;
 mod harness;
 mod indexed;
 mod inverted;

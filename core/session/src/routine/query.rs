@@ -365,6 +365,7 @@ impl CallFrame {
                 match result {
                     Err(error)
                         if error.state == sqlstate::STATEMENT_RETRY
+                            && !error.is_raised
                             && before == effects()
                             && control.is_none() =>
                     {

@@ -3,21 +3,51 @@
 use super::frame::{CallFrame, TypedValue, VariableSlot};
 use super::step::CodeFlow;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::plpgsql::condition_state;
-use shardforge_parser::plpgsql::program::{CodeBlock, RaiseStep, SiteId};
+use shardforge_parser::plpgsql::program::{CodeBlock, CodeStep, RaiseStep, SiteId};
+use shardforge_sql::context::objects::SessionObjects;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::check_size;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Poll;
 
-/// Whether a handler catches an error. Conflicts, failures of the cluster and cancellations always end the statement.
-fn catches(condition: Option<SqlState>, state: SqlState) -> bool {
-    let class = &state.0[..2];
-    !matches!(class, b"40" | b"57" | b"72" | b"XX")
-        && condition.map_or(state != sqlstate::ASSERT_FAILURE, |handled_state| {
-            handled_state == state || handled_state.0.strip_suffix(b"000") == Some(class)
-        })
+/// Whether a condition matches an error. `None` is OTHERS.
+fn matches(condition: Option<SqlState>, state: SqlState) -> bool {
+    let Some(named) = condition else {
+        return !matches!(state, sqlstate::ASSERT_FAILURE | sqlstate::QUERY_CANCELED);
+    };
+    named == state || named.0.strip_suffix(b"000") == Some(&state.0[..2])
+}
+
+/// Whether a handler catches an error. The errors that PostgreSQL would not have always end the statement, so that the server
+/// or the client repeats it: failures of the cluster, and conflicts at READ COMMITTED. SERIALIZABLE refuses other
+/// transactions than PostgreSQL, so its conflicts need a handler that names them.
+fn catches(condition: Option<SqlState>, error: &SqlError, isolation: Isolation) -> bool {
+    matches(condition, error.state)
+        && match error.state {
+            _ if error.is_raised => true,
+            sqlstate::DEADLOCK_DETECTED | sqlstate::QUERY_CANCELED => true,
+            sqlstate::SERIALIZATION_FAILURE => match isolation {
+                Isolation::ReadCommitted => false,
+                Isolation::RepeatableRead => true,
+                Isolation::Serializable => condition.is_some(),
+            },
+            state => !matches!(&state.0[..2], b"40" | b"57" | b"72" | b"XX"),
+        }
+}
+
+/// While it exists, the session passes a cancel request or a timeout to a block, and does not end the statement.
+struct CancelHandler(Rc<SessionObjects>);
+
+impl Drop for CancelHandler {
+    fn drop(&mut self) {
+        self.0.cancel_handlers.update(|count| count - 1);
+    }
 }
 
 impl CallFrame {
@@ -45,14 +75,24 @@ impl CallFrame {
         let savepoint = (!self.context.nesting.is_read_only).then(|| open.set_inner_savepoint());
         let settings = self.context.mark_settings();
         let advisory_calls = self.context.facts.advisory.calls();
+        let mut conditions = block.handlers.iter().flat_map(|(conditions, _)| conditions);
+        // Confined code must not outlast the timeout of another role's statement.
+        let catches_cancel = conditions
+            .any(|condition| matches(*condition, sqlstate::QUERY_CANCELED))
+            && !self.context.facts.is_confined();
+        let guards = self.guards;
         self.guards += 1;
-        let result = self.steps(&block.steps).await.map_err(|error| self.place.traced(error));
-        self.guards -= 1;
+        let result = match catches_cancel {
+            true => Box::pin(self.until_cancelled(&block.steps)).await,
+            false => self.steps(&block.steps).await,
+        };
+        let result = result.map_err(|error| self.place.traced(error));
+        self.guards = guards;
 
         // Find the first handler for the error. If there is one, undo the effects of the block.
         let handler = result.as_ref().err().and_then(|error| {
             block.handlers.iter().find(|(conditions, _)| {
-                conditions.iter().any(|condition| catches(*condition, error.state))
+                conditions.iter().any(|condition| catches(*condition, error, open.isolation))
             })
         });
         if let (Err(error), Some(_)) = (&result, handler) {
@@ -85,6 +125,28 @@ impl CallFrame {
         self.context.release(bytes);
         self.caught = outer;
         flow
+    }
+
+    /// Runs statements. Fails with 57014 at a cancel request or a timeout, unless an inner block catches that.
+    async fn until_cancelled(&mut self, steps: &[CodeStep]) -> Result<CodeFlow, SqlError> {
+        let handler = CancelHandler(Rc::clone(&self.context.facts.objects));
+        let objects = &handler.0;
+        let depth = objects.cancel_handlers.get() + 1;
+        objects.cancel_handlers.set(depth);
+        let caught = self.caught.clone();
+        let mut work = self.steps(steps);
+        let result = poll_fn(move |task| {
+            let is_innermost = objects.cancel_handlers.get() == depth;
+            let error = objects.cancellation.borrow_mut().take_if(|_| is_innermost);
+            error.map_or_else(|| Pin::new(&mut work).poll(task), |error| Poll::Ready(Err(error)))
+        })
+        .await;
+
+        // Statements that were interrupted have not restored the state of the call.
+        let result = result.map_err(|error| self.place.traced(error));
+        self.place.statement.take();
+        self.caught = caught;
+        result
     }
 
     pub(super) fn handled(&self, what: &str) -> Result<&SqlError, SqlError> {

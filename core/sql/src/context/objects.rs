@@ -78,6 +78,10 @@ pub struct SessionObjects {
     pub cursor_uses: Cell<u64>,
     /// Whether a portal may belong to a cursor that a routine has closed.
     pub has_closed_cursors: Cell<bool>,
+    /// The number of running blocks of routines that catch `query_canceled`.
+    pub cancel_handlers: Cell<usize>,
+    /// The error of a cancel request or a timeout, until the innermost of these blocks takes it.
+    pub cancellation: RefCell<Option<SqlError>>,
     /// The number of cursors for which OPEN has chosen a name.
     pub unnamed_cursors: Cell<u64>,
     /// Its temporary replication slots by name. Dropping a value drops its slot.

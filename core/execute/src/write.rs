@@ -10,6 +10,7 @@ mod large;
 mod load;
 mod publish;
 mod routing;
+mod stale;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -45,6 +46,7 @@ use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::codec::{RowStamp, has_references};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
+use stale::RemovedEntry;
 
 /// Writes the rows of one table for one statement.
 pub struct TableWriter<'a> {
@@ -70,6 +72,8 @@ pub struct TableWriter<'a> {
     /// The number of writes that it has added to the unsent ones since it has last sent them.
     unsent: usize,
     bulk: BTreeMap<IndexId, BulkBatch>,
+    /// The removed entries that may have had other keys. Their deletions are among the unsent writes.
+    unconfirmed: Vec<RemovedEntry>,
     bytes: usize,
     /// For a writer of many new rows: how many batches in a row the shards have refused to append, by index.
     refusals: Option<BTreeMap<(TableId, IndexId), u32>>,
@@ -99,6 +103,7 @@ impl<'a> TableWriter<'a> {
             tags,
             unsent,
             bulk,
+            unconfirmed: Vec::new(),
             bytes: 0,
             assigned: Vec::new(),
             given: Vec::new(),
@@ -140,6 +145,7 @@ impl<'a> TableWriter<'a> {
             tags,
             unsent,
             bulk,
+            unconfirmed: Vec::new(),
             bytes: 0,
             assigned: Vec::new(),
             given: Vec::new(),
@@ -599,6 +605,9 @@ impl<'a> TableWriter<'a> {
     }
 
     async fn flush_writes(&mut self) -> Result<(), SqlError> {
+        if !self.unconfirmed.is_empty() {
+            Box::pin(self.confirm_removals()).await?;
+        }
         if 0 < self.unsent {
             self.context.send_writes().await?;
             (self.unsent, self.bytes) = (0, 0);

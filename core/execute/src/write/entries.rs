@@ -168,10 +168,16 @@ impl TableWriter<'_> {
                 true => constraints::new_entry(&access, self.context, index, new, key).await?,
                 false => None,
             };
-            if let Some(gone) = gone {
-                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
-                    continue;
-                }
+            if gone
+                .as_ref()
+                .zip(come.as_ref())
+                .is_some_and(|(gone, come)| gone.key == come.key && gone.row == come.row)
+            {
+                continue;
+            }
+            if index.options.calls_routines() {
+                Box::pin(self.remove_computed(at, old, gone)).await?;
+            } else if let Some(gone) = gone {
                 self.remove_entry(at, gone.key, gone.hash);
             }
             let Some(come) = come else { continue };
@@ -196,7 +202,7 @@ impl TableWriter<'_> {
     }
 
     /// Deletes an index entry. It needs no check, because only a change of its row can change it.
-    fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
+    pub(super) fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
         let index = &self.access.descriptor.indexes[at];
         let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
         self.push(self.access.index_ref(index.id), hash, key, kind, None, self.tags[at]);
@@ -211,7 +217,10 @@ impl TableWriter<'_> {
             if index.options.is_inverted {
                 Box::pin(self.change_terms(at, Some(row), None)).await?;
             }
-            if let Some(entry) = self.old_entry(index, old).await? {
+            let entry = self.old_entry(index, old).await?;
+            if index.options.calls_routines() {
+                Box::pin(self.remove_computed(at, old, entry)).await?;
+            } else if let Some(entry) = entry {
                 self.remove_entry(at, entry.key, entry.hash);
             }
         }

@@ -2,7 +2,9 @@
 
 use std::sync::OnceLock;
 
+use super::descriptor::FIRST_USER_OID;
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use super::stored::MentionKind;
 use super::stored::StoredSql;
 use shardforge_base::codec::is_default;
 use shardforge_base::id::IndexId;
@@ -203,6 +205,14 @@ impl IndexOptions {
     /// Returns the expressions and the predicate.
     pub fn stored(&self) -> impl Iterator<Item = &StoredSql> {
         self.expressions.iter().map(|(expression, _)| expression).chain(&self.predicate)
+    }
+
+    /// Whether a user's code computes its keys or its predicate. Such code may be wrongly declared IMMUTABLE.
+    #[inline]
+    pub fn calls_routines(&self) -> bool {
+        let mut objects = self.stored().flat_map(|stored| &stored.resolved.objects);
+        objects
+            .any(|(mention, oid)| FIRST_USER_OID <= *oid && mention.kind != MentionKind::Collation)
     }
 
     /// As [`Self::stored`], to change them.

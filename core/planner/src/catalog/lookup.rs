@@ -1,5 +1,7 @@
 //! Finds routines, types and the members of extensions by name.
 
+use std::collections::BTreeSet;
+
 use super::address::ObjectAddress;
 use super::defined::{DefinedObject, ObjectSummary};
 use super::operator::OperatorDescriptor;
@@ -263,7 +265,8 @@ impl<'a> CatalogScope<'a> {
                 .is_some_and(|home_schema| schema.is_none_or(|given| given == home_schema))
     }
 
-    /// Whether a routine may change rows: it is volatile, and its text contains such a statement or names a routine.
+    /// Whether a routine may change rows: it is volatile, and its text contains such a statement or names a routine. A
+    /// STABLE one may if its text leads to the name of such a routine.
     ///
     /// `searched_bytes` sums the work for one statement. Beyond a limit, each volatile routine counts as a writer.
     pub fn may_write(self, routine: &RoutineDescriptor, searched_bytes: &Cell<usize>) -> bool {
@@ -277,6 +280,31 @@ impl<'a> CatalogScope<'a> {
             SEARCHED_BYTES_MAX < searched_bytes.get()
         };
         if routine.options.volatility != 'v' {
+            let mut reached = vec![routine];
+            let mut next = 0;
+            while let Some(caller) = reached.get(next).filter(|_| routine.options.volatility == 's')
+            {
+                next += 1;
+                let body = caller.options.body.to_lowercase();
+                let words =
+                    BTreeSet::from_iter(body.split(|c: char| !c.is_alphanumeric() && c != '_'));
+                for called in self.catalog.present().routines(self.database) {
+                    if exceeds_limit(0) {
+                        return true;
+                    }
+                    searched_bytes.update(|bytes| bytes + called.name.len());
+                    if !words.contains(&*called.name.to_lowercase())
+                        || reached.iter().any(|known| known.oid == called.oid)
+                    {
+                        continue;
+                    }
+                    match called.options.volatility {
+                        'v' if self.may_write(called, searched_bytes) => return true,
+                        's' => reached.push(called),
+                        _ => {} // calls no writer
+                    }
+                }
+            }
             return false;
         }
         if exceeds_limit(WORD_SEARCHES) {

@@ -9,6 +9,7 @@ use shardforge_kv::txn::types::CommandNumber;
 use shardforge_parser::NamePrecedence;
 use shardforge_parser::plpgsql::program::{AssignTarget, RoutineCode, SiteId, TargetStep};
 use shardforge_planner::bind::restricted;
+use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -17,7 +18,7 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::{EvalContext, Expr, cast};
 use shardforge_value::types::record::{Record, RowType, check_nesting};
 use shardforge_value::types::{CastContext, DataType, can_cast};
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -48,6 +49,8 @@ pub(super) struct CompiledCode {
     pub(super) title: Rc<str>,
     pub(super) resolved: Option<Resolutions>,
     pub(super) plans: RefCell<BTreeMap<SiteId, SitePlan>>,
+    /// For a STABLE routine, whether it may call one that writes.
+    calls_writers: OnceCell<bool>,
 }
 
 /// A value with its type.
@@ -132,7 +135,13 @@ pub(super) struct CallFrame {
 
 impl CompiledCode {
     pub(super) fn new(code: RoutineCode, title: &str) -> Rc<Self> {
-        Rc::new(Self { code, title: title.into(), resolved: None, plans: RefCell::default() })
+        Rc::new(Self {
+            code,
+            title: title.into(),
+            resolved: None,
+            plans: RefCell::default(),
+            calls_writers: OnceCell::new(),
+        })
     }
 
     pub(super) fn of_routine(
@@ -145,7 +154,13 @@ impl CompiledCode {
             false => format!("SQL function \"{}\"", routine.name),
         };
         let resolved = routine.resolved.as_deref().cloned();
-        Rc::new(Self { code, title: title.into(), resolved, plans: RefCell::default() })
+        Rc::new(Self {
+            code,
+            title: title.into(),
+            resolved,
+            plans: RefCell::default(),
+            calls_writers: OnceCell::new(),
+        })
     }
 
     /// Returns the code that the catalog keeps under a key. It is parsed at the first use.
@@ -239,9 +254,13 @@ impl CallFrame {
             });
         }
 
-        // Only a volatile routine can write, and it reads the newest writes of its transaction.
+        // Only a volatile routine can write, and it reads the newest writes of its transaction. A STABLE one can call it.
         self.is_volatile = options.volatility == 'v';
-        self.context.nesting.is_read_only |= !self.is_volatile;
+        if !self.is_volatile && !self.context.nesting.is_read_only {
+            let scope = CatalogScope { catalog, database: routine.database, path: &[] };
+            let may_write = || scope.may_write(routine, &Cell::new(0));
+            self.context.nesting.is_read_only = !self.compiled.calls_writers.get_or_init(may_write);
+        }
         if self.is_volatile {
             self.context.nesting.command.set(CommandNumber::NEWEST);
         }
@@ -269,8 +288,9 @@ impl CallFrame {
 
     /// Runs the code and returns its result. A set is returned as an array.
     pub(super) async fn run(mut self, caller: &ExecContext) -> Result<Datum, SqlError> {
-        if self.context.nesting.command.get() == CommandNumber::NEWEST {
-            // Its statements find the rows that the caller has written so far.
+        let nesting = &self.context.nesting;
+        if nesting.command.get() == CommandNumber::NEWEST || !nesting.is_read_only {
+            // Its statements find the rows that the caller has written so far, and its savepoints come after them.
             Box::pin(caller.send_writes()).await?;
         }
         let compiled = Rc::clone(&self.compiled);
@@ -434,6 +454,45 @@ impl CallFrame {
             }
         }
         self.store(target.variable, slot).await
+    }
+
+    /// Reads the string literal of an assignment as an interval with fields, if the target is one. A number without a unit then
+    /// means the last field. Other values do not change.
+    pub(super) fn with_interval_fields(
+        &self,
+        target: &AssignTarget,
+        site: SiteId,
+        value: TypedValue,
+    ) -> Result<TypedValue, SqlError> {
+        let slot = &self.slots[target.variable];
+        let (ty, rules) = match (&target.field, &slot.ty) {
+            (Some(field), DataType::Row(row)) => {
+                let Some(at) = row.fields.iter().position(|(name, _)| name == field) else {
+                    return Ok(value);
+                };
+                (&row.fields[at].1, row.rules_at(at))
+            }
+            _ => (&slot.ty, slot.rules), // the whole variable
+        };
+        let (Datum::Text(text), true) = (&value.0, rules != TypeRules::default()) else {
+            return Ok(value);
+        };
+        let ty =
+            ty.element().filter(|_| !target.subscripts.is_empty()).unwrap_or_else(|| ty.clone());
+        let plans = self.compiled.plans.borrow();
+        let is_literal = plans
+            .get(&site)
+            .and_then(|plan| plan.simple.as_ref())
+            .is_some_and(SimpleExpr::is_constant);
+        let catalog = self.context.catalog()?;
+        let precision =
+            rules.precision.or_else(|| catalog.precision_of(rules)).filter(|_| is_literal);
+        match precision
+            .and_then(|precision| precision.read(&ty, text, self.context.facts.style.interval))
+        {
+            Some(interval) => Ok((interval?, ty)),
+            None => Ok(value),
+        }
     }
 
     /// As [`Self::convert`]. A value that gets another type also gets the rules of its fields.

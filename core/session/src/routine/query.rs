@@ -14,7 +14,7 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::objects::KeptMemory;
 use shardforge_sql::context::routines::TransactionRequest;
 
-use super::utility::{check_writable, create_table_as, has_own_query};
+use super::utility::{create_table_as, has_own_query};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned;
 use shardforge_execute::planned::{PlanFacts, Planned};
@@ -291,7 +291,7 @@ impl CallFrame {
         context: &ExecContext,
     ) -> Result<(), SqlError> {
         if planned.plan.root.target().is_some() || !planned.plan.changes.is_empty() {
-            check_writable(statement, context)?;
+            self.check_writable(statement, context)?;
             // A bulk load would need a round of consensus for each statement.
             planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
         } else if let Some(lock) = planned.plan.lock.filter(|_| !self.is_volatile) {
@@ -350,7 +350,7 @@ impl CallFrame {
                     planned
                 };
                 if let Statement::CreateTableAs(create) = statement {
-                    check_writable(statement, &context)?;
+                    self.check_writable(statement, &context)?;
                     let count = Box::pin(create_table_as(create, &planned, &context)).await?;
                     self.context.absorb(&context)?;
                     return Ok(ResultRows { count, ..ResultRows::default() });

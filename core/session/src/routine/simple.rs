@@ -56,6 +56,10 @@ impl SimpleExpr {
         Some(Self { expr, variables })
     }
 
+    pub(super) fn is_constant(&self) -> bool {
+        matches!(self.expr, Expr::Const(..))
+    }
+
     /// Returns the item, if the expression appends one to the array in a variable.
     fn appended_to(&self, variable: usize) -> Option<&Expr> {
         let Expr::Call { function: ARRAY_APPEND, args, .. } = &self.expr else { return None };

@@ -78,14 +78,18 @@ impl CallFrame {
             CodeStep::ReturnNext(None) => self.emit(self.output()?)?,
             CodeStep::ReturnNext(Some(site)) => self.emit(self.value_to_return(*site).await?)?,
             CodeStep::ReturnQuery(query) => {
-                self.emit_all(self.query(query, RowDemand::All(usize::MAX)).await?).await?
+                let result = self.query(query, RowDemand::All(usize::MAX)).await?;
+                result.ty.iter().try_for_each(|ty| self.check_columns(ty))?;
+                self.emit_all(result).await?
             }
             CodeStep::Declare(variable, ty, value) => self.declare(*variable, ty, *value).await?,
             CodeStep::Assign(target, site) => {
                 // An append to a whole variable has a fast path.
                 let is_whole = target.field.is_none() && target.subscripts.is_empty();
                 if !(is_whole && self.simple_append(target.variable, *site)?) {
-                    self.assign(target, self.value(*site).await?).await?;
+                    let value =
+                        self.with_interval_fields(target, *site, self.value(*site).await?)?;
+                    self.assign(target, value).await?;
                 }
             }
             CodeStep::Raise(raise) => self.raise(raise).await?,
@@ -262,6 +266,35 @@ impl CallFrame {
                 "structure of query does not match function result type",
             )),
         }
+    }
+
+    /// Fails with 42804 unless the columns of RETURN QUERY have the types of the routine's result. They are not cast.
+    fn check_columns(&self, returned: &RowType) -> Result<(), SqlError> {
+        let single = [(String::new(), self.returns.clone())];
+        let wanted = match &self.returns {
+            DataType::Record => return Ok(()), // the caller names the columns
+            DataType::Row(row) => &row.fields[..],
+            _ => &single, // one column
+        };
+        let differs = |(ty, field): (&DataType, &(String, DataType))| ty.oid() != field.1.oid();
+        let detail = if let Some(at) = returned.types().zip(wanted).position(differs) {
+            let (name, ty) = &wanted[at];
+            format!(
+                "Returned type {} does not match expected type {ty} in column \"{name}\" (position {}).",
+                returned.fields[at].1,
+                at + 1
+            )
+        } else if returned.fields.len() != wanted.len() {
+            format!(
+                "Number of returned columns ({}) does not match expected column count ({}).",
+                returned.fields.len(),
+                wanted.len()
+            )
+        } else {
+            return Ok(());
+        };
+        let message = "structure of query does not match function result type";
+        Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(detail))
     }
 
     /// Whether the result is a row whose only field has this type.

@@ -56,13 +56,18 @@ impl CallFrame {
                 context.open.notifications().borrow_mut().notify(&channel.text, payload)?
             }
             Statement::SetConstraints { names, deferred } => {
-                check_writable(statement, context)?;
+                self.check_writable(statement, context)?;
                 set_constraints(names, *deferred, context).await?
             }
             Statement::Show(name) if name != "all" => {
                 return Ok(column(name, vec![Datum::text(&context.settings().show(name)?)]));
             }
-            Statement::Explain(wanted) => return explained(wanted, plan, context).await,
+            Statement::Explain(wanted) => {
+                if wanted.analyze {
+                    self.check_writable(statement, context)?;
+                }
+                return explained(wanted, plan, context).await;
+            }
             Statement::DeclareCursor(declare) if !declare.hold && !declare.binary => {
                 let query = Statement::Query(declare.query.clone());
                 let result = self
@@ -97,7 +102,7 @@ impl CallFrame {
                 return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
             }
             _ if properties.runner == Runner::Schema => {
-                check_writable(statement, context)?;
+                self.check_writable(statement, context)?;
                 context.open.volatile.forbid_repeat();
                 if !statement.may_end_transaction() {
                     finish_queries(context).await?;
@@ -181,6 +186,20 @@ impl CallFrame {
             .map_err(SqlError::without_position)
     }
 
+    /// Fails with 0A000 unless the routine may run a statement that changes something.
+    pub(super) fn check_writable(
+        &self,
+        statement: &Statement,
+        context: &ExecContext,
+    ) -> Result<(), SqlError> {
+        if context.nesting.is_read_only || !self.is_volatile {
+            let message =
+                format!("{} is not allowed in a non-volatile function", statement.properties().tag);
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
     /// Returns the modes that SET TRANSACTION would give the transaction. Fails with 25001 if it is too late for them.
     pub(super) fn changed_modes(&self, requested: &TransactionModes) -> Result<Modes, SqlError> {
         let has_begun = !self.context.open.routines.borrow().is_fresh;
@@ -232,12 +251,6 @@ async fn explained(
 ) -> Result<ResultRows, SqlError> {
     let open = &context.open;
     let began = context.services.clock.now().mono;
-    if wanted.analyze && context.nesting.is_read_only {
-        return Err(SqlError::new(
-            sqlstate::FEATURE_NOT_SUPPORTED,
-            "EXPLAIN is not allowed in a non-volatile function",
-        ));
-    }
     for _ in 0..super::query::ATTEMPTS_MAX {
         // A plan for given values is not cached, so it can get counters.
         let values = Some(Rc::clone(&context.parameters));
@@ -279,15 +292,6 @@ pub(super) async fn create_table_as(
         ddl::apply_defaults(context).await.map(|()| count)
     };
     context.audited("CREATE TABLE AS", work).await
-}
-
-pub(super) fn check_writable(statement: &Statement, context: &ExecContext) -> Result<(), SqlError> {
-    if context.nesting.is_read_only {
-        let message =
-            format!("{} is not allowed in a non-volatile function", statement.properties().tag);
-        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
-    }
-    Ok(())
 }
 
 /// Returns the name and the arguments in CREATE TABLE AS EXECUTE.

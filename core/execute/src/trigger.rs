@@ -76,6 +76,10 @@ pub async fn fire_statement(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     prepare(table, context);
+    // The statements of a subscription only carry single rows. Its first copy and TRUNCATE have no plan.
+    if context.applier().is_some() && context.nesting.access.borrow().is_some() {
+        return Ok(());
+    }
 
     let mut order =
         [TriggerKind::INSERT, TriggerKind::UPDATE, TriggerKind::DELETE, TriggerKind::TRUNCATE];

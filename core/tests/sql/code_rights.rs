@@ -451,7 +451,7 @@ fn a_subscription_runs_code_as_its_owner() {
     let source = scene.subscribe(&tables, "");
     assert_eq!(scene.take_places(), OF_INSERT);
     assert_eq!(scene.publish(&source, &rows(2)), "");
-    assert_eq!(scene.take_places(), OF_INSERT);
+    assert_eq!(scene.take_places(), OF_INSERT.replace(" statement", ""));
     assert_eq!(scene.publish(&source, "update m.t set n = -n; delete from m.t where id = 1"), "");
     assert!(scene.take_places().contains("after before"));
     assert_eq!(scene.publish(&source, "truncate m.t, m.parted"), "");
@@ -635,4 +635,21 @@ fn confined_code_does_not_seed_the_random_numbers_of_another_role() {
     }
     scene.run("select setseed(0.5)");
     assert_eq!(scene.value("select random()"), chosen);
+}
+
+#[test]
+fn a_subscription_fires_the_triggers_of_rows_and_none_of_statements() {
+    let mut scene = Scene::new();
+    scene.run("create table seen (what text); grant insert on seen to m; set role m; create table m.copied (id int primary key, n int);
+        create function m.note() returns trigger language plpgsql as 'begin insert into public.seen values (tg_name); return null; end';
+        create trigger of_key after update of id on m.copied for each row execute function m.note();
+        create trigger whole after insert or update on m.copied execute function m.note();
+        alter table m.copied enable always trigger of_key, enable always trigger whole; reset role");
+    let source = scene.subscribe("create table m.copied (id int primary key, n int)", "");
+    assert_eq!(
+        scene.publish(&source, "insert into m.copied values (1, 1); update m.copied set n = 2"),
+        ""
+    );
+    // The first copy is a statement.
+    assert_eq!(scene.value("select string_agg(what, ' ' order by what) from seen"), "of_key whole");
 }

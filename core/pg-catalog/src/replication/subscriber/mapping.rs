@@ -292,12 +292,17 @@ impl TableMapping {
             return Err(omitted());
         }
 
-        // Write the values that were sent, except those of key columns that have not changed.
-        let written = new
-            .iter()
-            .flatten()
-            .enumerate()
-            .filter(|(at, value)| !key.contains(at) || before[*at] != **value);
+        // Write the values that were sent, except those of key columns that have not changed. UPDATE OF fires for these, too.
+        let has_trigger = |at: usize| {
+            let column =
+                self.table.ordinal(&self.source.columns[at].name).map(|at| &self.table.columns[at]);
+            let mut triggers = self.table.triggers.iter();
+            column
+                .is_some_and(|column| triggers.any(|trigger| trigger.columns.contains(&column.id)))
+        };
+        let written = new.iter().flatten().enumerate().filter(|(at, value)| {
+            !key.contains(at) || before[*at] != **value || self.is_observed && has_trigger(*at)
+        });
         let (written, mut values): (_, Vec<_>) =
             written.filter_map(|(at, value)| Some((at, value.clone()?))).unzip();
 

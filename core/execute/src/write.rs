@@ -173,6 +173,9 @@ impl<'a> TableWriter<'a> {
         if self.routing.is_some() {
             return Box::pin(self.complete_routed(row)).await;
         }
+        if !self.access.descriptor.triggers.is_empty() && self.access.descriptor.parent.is_some() {
+            return Box::pin(self.complete_entered(row)).await;
+        }
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
         }

@@ -157,13 +157,15 @@ impl TableWriter<'_> {
     }
 
     /// Completes a new row of the current partition.
-    async fn complete_entered(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
+    pub(super) async fn complete_entered(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
+        let given = (!self.access.descriptor.triggers.is_empty()).then(|| row.to_vec());
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
         }
+        let is_changed = given.is_some_and(|given| given != *row);
         constraints::compute(&self.access, self.context, row, None).await?;
         let table = &self.access.descriptor;
-        if !table.triggers.is_empty()
+        if is_changed
             && let Err(error) =
                 partition::check_bound(&self.access, privilege::INSERT, row, self.context).await
         {

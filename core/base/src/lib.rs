@@ -56,6 +56,7 @@ pub mod routing;
 pub mod shared_map;
 pub mod stack;
 pub mod sync;
+pub mod table_lock;
 pub mod time;
 pub mod timestamp;
 pub mod trace;

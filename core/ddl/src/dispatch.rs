@@ -6,7 +6,7 @@ use crate::common::{absent, comment, defined, drop_statement, names, object_lock
 use crate::index::{create_index, reindex};
 use crate::routine::{create_routine, define, function, trigger};
 use crate::security::{authorize, grant, owned, policy, role};
-use crate::table::analyze::{self, analyze};
+use crate::table::analyze;
 use crate::table::{
     alter_table, alter_view, create_sequence, create_table, foreign_key, lock_table, materialized,
     partition, rename, sequence, statistics, storage_options, table_as, truncate, view,
@@ -34,12 +34,30 @@ pub async fn run(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
         return Box::pin(perform(statement, context)).await;
     }
     context.require_role()?;
-    context
-        .audited(
-            statement.properties().tag,
-            Box::pin(authorized(statement, context, Box::pin(perform(statement, context)))),
-        )
-        .await
+    let work = Box::pin(authorized(statement, context, Box::pin(perform(statement, context))));
+    let work: Pending<'_, String> = match uses_snapshot(statement) {
+        true => work,
+        false => Box::pin(context.open.beside_snapshot(&context.services, work)),
+    };
+    context.audited(statement.properties().tag, work).await
+}
+
+/// Whether a statement reads the rows of the transaction's snapshot, or none. The others need the newest rows.
+fn uses_snapshot(statement: &Statement) -> bool {
+    match statement {
+        Statement::Object(object_statement) => matches!(
+            **object_statement,
+            ObjectStatement::CreateMaterialized { .. } | ObjectStatement::Refresh { .. }
+        ),
+        other => matches!(
+            other,
+            Statement::CreateTableAs(_)
+                | Statement::CreateDatabase(_)
+                | Statement::Lock(_)
+                | Statement::Vacuum(_)
+                | Statement::Analyze(_)
+        ),
+    }
 }
 
 /// Runs CREATE TABLE AS or CREATE MATERIALIZED VIEW with the plan of its query, which can have parameters. Returns the command tag.
@@ -232,15 +250,12 @@ async fn vacuum(
     context: &ExecContext,
     tag: &'static str,
 ) -> Result<String, SqlError> {
-    let tables = analyze::permitted(vacuum, &tag.to_lowercase(), context).await?;
+    Box::pin(analyze::maintain(vacuum, &tag.to_lowercase(), context)).await?;
     if tag == "VACUUM" {
         // It removes the earlier states of all tables.
         if context.authority(&*context.open.catalog().await?).is_superuser() {
             context.open.txn.vacuum().await?;
         }
-    }
-    if vacuum.analyze {
-        Box::pin(analyze(tables, context)).await?;
     }
     Ok(tag.to_owned())
 }

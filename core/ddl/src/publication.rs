@@ -12,7 +12,8 @@ use crate::security::authorizer;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
-use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_base::table_lock::TableLockMode;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
     Name, PublicationAction, PublicationStatement, PublicationTable, SourceExpr, StorageOption,
@@ -486,8 +487,12 @@ async fn store(
     };
 
     // Writers must not continue with the old descriptors while changes are recorded.
-    let tables =
-        lock::bind_all(context, database.records_changes.then_some(TableUse::Write), &find).await?;
+    let tables = lock::bind_all(
+        context,
+        database.records_changes.then_some(TableLockMode::ShareRowExclusive),
+        &find,
+    )
+    .await?;
     if database.records_changes {
         lock::fence_all(context, tables.iter().collect()).await?;
     }

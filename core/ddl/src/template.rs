@@ -8,8 +8,8 @@ use crate::common::names;
 use crate::database;
 use crate::table::backfill::Rows;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::write::TableWriter;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, LockWait, WriteKind};
 use shardforge_planner::catalog::authorize::{Authority, Reach};
@@ -73,8 +73,8 @@ pub(crate) async fn hold(
     // A table stays closed after a schema change until its next use.
     for table in context.open.catalog().await?.tables(found.oid) {
         context.tick(1).await;
-        if !txn.use_table(table.id, TableUse::Read) {
-            match txn.await_table(table.id, LockWait::No).await {
+        if !txn.use_table(table.id, TableLockMode::AccessShare) {
+            match txn.await_table(table.id, TableLockMode::AccessShare, LockWait::No).await {
                 Err(TxnError::LockTimeout) => return Err(is_changing(name)),
                 other => other?,
             }
@@ -106,7 +106,7 @@ pub(crate) async fn copy(
     for table in &tables {
         context.tick(1).await;
         check_partitioning(table, &mut map)?;
-        if has_job(table) || !txn.use_table(table.id, TableUse::Read) {
+        if has_job(table) || !txn.use_table(table.id, TableLockMode::AccessShare) {
             return Err(is_changing(&template.name));
         }
     }

@@ -44,17 +44,7 @@ struct Coverage<'a> {
 impl Coverage<'_> {
     /// Checks that the reads, the target table and the assigned columns of a statement have requirements.
     fn root(&mut self, root: &PlanRoot) -> Result<(), SqlError> {
-        let none: &[Subquery<PhysicalPlan>] = &[];
-        let (query, subqueries) = match root {
-            PlanRoot::Query(query) => (Some(query), none),
-            PlanRoot::Insert(insert) => {
-                let update = insert.conflict.as_ref().and_then(|on| on.update.as_ref());
-                (Some(&insert.source), update.map_or(none, |update| &*update.subqueries))
-            }
-            PlanRoot::Update(update) => sources(&update.source),
-            PlanRoot::Delete(delete) => sources(&delete.source),
-            PlanRoot::Merge(merge) => (Some(&merge.source.plan), none),
-        };
+        let (query, subqueries) = parts_of(root);
         let is_join = !matches!(root, PlanRoot::Query(_) | PlanRoot::Insert(_));
         query.map(|query| self.query(query, root.target().filter(|_| is_join))).transpose()?;
         subqueries.iter().try_for_each(|subquery| self.query(&subquery.plan, None))?;
@@ -153,6 +143,21 @@ impl Coverage<'_> {
         let mut roles = self.roles.iter();
         roles
             .any(|&role| self.needs.requirements.contains(&Requirement { role, object, operation }))
+    }
+}
+
+/// Returns the query of a statement, and its other subqueries.
+pub(crate) fn parts_of(root: &PlanRoot) -> (Option<&PhysicalPlan>, &[Subquery<PhysicalPlan>]) {
+    let none: &[Subquery<PhysicalPlan>] = &[];
+    match root {
+        PlanRoot::Query(query) => (Some(query), none),
+        PlanRoot::Insert(insert) => {
+            let update = insert.conflict.as_ref().and_then(|on| on.update.as_ref());
+            (Some(&insert.source), update.map_or(none, |update| &*update.subqueries))
+        }
+        PlanRoot::Update(update) => sources(&update.source),
+        PlanRoot::Delete(delete) => sources(&delete.source),
+        PlanRoot::Merge(merge) => (Some(&merge.source.plan), none),
     }
 }
 

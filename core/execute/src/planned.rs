@@ -1,7 +1,6 @@
 //! Planned statements: binds and optimizes a statement.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,13 +8,12 @@ use crate::coverage;
 use crate::evaluator::Evaluator;
 use crate::point::RowQuery;
 use crate::run::PlanState;
-use crate::table_uses::add_written;
-use crate::table_uses::is_brief;
+use crate::table_uses::{is_brief, locks};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
-use shardforge_kv::replica::request::TableUse;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::NamePrecedence;
 use shardforge_parser::ast::{self, Statement};
 use shardforge_pg_catalog as pg_catalog;
@@ -265,8 +263,10 @@ pub struct Planned {
     pub search_path: Rc<[String]>,
     /// The table, if the statement writes one or only scans one.
     pub access: Option<Rc<TableAccess>>,
-    /// All tables that it uses.
-    pub tables: Rc<[(TableId, TableUse)]>,
+    /// The locks of tables and views that it takes before it runs, in their order.
+    pub tables: Rc<[(TableId, TableLockMode)]>,
+    /// Whether it names a system view.
+    pub reads_system_view: bool,
     /// Whether table uses need not be recorded if the transaction consists only of this statement.
     pub is_brief: bool,
     /// No new relation can change the meaning of its names.
@@ -376,6 +376,7 @@ fn bind_and_optimize(
         tables,
         calls_writers,
         searched_bytes: Cell::new(0),
+        has_system_view: Cell::new(false),
         volatility,
         outputs,
     };
@@ -389,7 +390,7 @@ fn bind_and_optimize(
         || plan.root.target().is_some_and(|target| {
             // A STABLE or VOLATILE routine may read any table. A target that is named twice is also read.
             Some('i') < names.volatility.get()
-                || 1 < tables.iter().filter(|id| **id == target.id).count()
+                || 1 < tables.iter().filter(|id| **id == target.oid).count()
         });
     let is_call = matches!(statement, Statement::Call(_));
     let is_simple =
@@ -412,12 +413,7 @@ fn bind_and_optimize(
         }
     };
 
-    // Every named table counts as read, unless the statement or one of its foreign keys writes it.
-    let mut tables: BTreeMap<TableId, TableUse> =
-        tables.into_iter().map(|id| (id, TableUse::Read)).collect();
-    for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
-        add_written(root, &facts.catalog, &mut tables);
-    }
+    let tables = locks(&plan, &tables, &facts.catalog);
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
         fields: has_result
@@ -435,9 +431,10 @@ fn bind_and_optimize(
         may_read_target,
         outputs: names.outputs.take(),
         is_call,
-        is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
+        reads_system_view: names.has_system_view.get(),
+        is_brief: is_simple && is_brief(&plan, tables.len(), &facts.catalog),
         has_fixed_names: super::blind::has_fixed_names(facts),
-        tables: tables.into_iter().collect(),
+        tables,
         row_query: access.as_ref().filter(|_| is_simple).and_then(|_| RowQuery::of(&plan)),
         access,
         plan: Rc::new(plan),
@@ -447,7 +444,9 @@ fn bind_and_optimize(
 /// Records the tables that the binder finds in the catalog.
 struct Recorder<'a> {
     facts: &'a PlanFacts,
-    tables: RefCell<Vec<TableId>>,
+    /// The OIDs of the tables and views, once for each lookup.
+    tables: RefCell<Vec<u32>>,
+    has_system_view: Cell<bool>,
     variables: VariableLookup<'a>,
     rules: &'a [TypeRules],
     resolved: Option<&'a Resolutions>,
@@ -466,9 +465,12 @@ impl Recorder<'_> {
     /// Returns `found` unchanged. Records each use of a table, and the name of the first view.
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {
-            self.tables.borrow_mut().push(table.id);
+            self.tables.borrow_mut().push(table.oid);
         } else if let Some(bind::Relation::UserView(view)) = &found {
+            self.tables.borrow_mut().push(view.oid);
             self.needs.borrow_mut().view.get_or_insert_with(|| view.name.clone());
+        } else if let Some(bind::Relation::View { .. }) = &found {
+            self.has_system_view.set(true);
         }
         found
     }

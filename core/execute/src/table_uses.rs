@@ -1,15 +1,15 @@
-//! The tables that a statement uses, for which schema changes wait.
+//! The tables that a statement uses, and the modes of their locks.
 
+use crate::coverage::parts_of;
 use shardforge_base::id::TableId;
-use shardforge_kv::replica::request::TableUse;
-use shardforge_parser::ast::Statement;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::TriggerKind;
-use shardforge_planner::catalog::descriptor::Generated;
-use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::Access;
 use shardforge_planner::plan::ChangeSource;
 use shardforge_planner::plan::PhysicalPlan;
-use shardforge_planner::plan::PlanRoot;
+use shardforge_planner::plan::{DeletePlan, InsertPlan, Plan, PlanRoot, TableScan, UpdatePlan};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,16 +17,20 @@ use std::rc::Rc;
 /// Whether a schema change can be detected without recording table uses. This is so if the statement reads at one
 /// timestamp, or writes to one table and reads at most a few rows before. If a schema change comes first, the shards
 /// refuse the commit, and the statement is run again.
-pub(crate) fn is_brief(statement: &Statement, root: &PlanRoot, tables: usize) -> bool {
+pub(crate) fn is_brief(plan: &Plan, tables: usize, catalog: &Catalog) -> bool {
     let by_keys = |source: &ChangeSource| {
         matches!(source, ChangeSource::Scan(source)
             if matches!(source.scan.access, Access::Points { .. }))
     };
-    let locks = matches!(statement, Statement::Query(query) if !query.locking.is_empty());
-    match root {
-        _ if root.target().is_some_and(|table| !table.triggers.is_empty()) => false,
+    match &plan.root {
+        root if root.target().is_some_and(|table| {
+            !table.triggers.is_empty() || table.has_parts() || has_key_events(root, table, catalog)
+        }) =>
+        {
+            false
+        }
         PlanRoot::Merge(_) => false,
-        PlanRoot::Query(_) => !locks || tables <= 1,
+        PlanRoot::Query(_) => plan.lock.is_none(),
         PlanRoot::Insert(insert) => {
             tables <= 1 && matches!(insert.source, PhysicalPlan::Values { .. })
         }
@@ -35,71 +39,134 @@ pub(crate) fn is_brief(statement: &Statement, root: &PlanRoot, tables: usize) ->
     }
 }
 
-/// Adds the table that a statement writes, and those that its foreign keys read or write.
-pub(crate) fn add_written(
-    root: &PlanRoot,
+/// Returns the locks that a statement takes before it runs: first that of its target, then those of the `named` relations in their
+/// order, then those of the partitions that it scans. A partition for a new row is locked when the row reaches it,
+/// and a foreign key takes its modes when a check or an action runs.
+pub(crate) fn locks(
+    plan: &Plan,
+    named: &[u32],
     catalog: &Catalog,
-    tables: &mut BTreeMap<TableId, TableUse>,
-) {
-    let Some(first) = root.target() else { return };
-    let events = root.events();
-    let assigned = events
-        .iter()
-        .filter(|(event, _)| *event == TriggerKind::UPDATE)
-        .flat_map(|(_, values)| *values);
-    // A trigger can change any key.
-    let removes = first.has_parts()
-        || !first.triggers.is_empty()
-        || events.iter().any(|(event, _)| *event == TriggerKind::DELETE);
-    let mut visited = BTreeSet::new();
-    let mut visited_keys = BTreeSet::new();
-    let mut visited_targets = BTreeSet::new();
-    let is_update = assigned.clone().next().is_some();
-    let is_assigned = |id: &u16| {
-        let columns = assigned.clone().filter_map(|(at, _)| first.columns.get(*at));
-        // An update can change each stored generated column too.
-        let computed = first
-            .columns
-            .iter()
-            .filter(|column| is_update && column.generated == Some(Generated::Stored));
-        columns.chain(computed).any(|column| column.id == *id)
-    };
-
-    // Follow the written tables transitively. The partitions of a written table are written too.
-    let mut written = vec![Rc::clone(first)];
-    while let Some(table) = written.pop() {
-        tables.insert(table.id, TableUse::Write);
-        if !visited.insert(table.id) {
-            continue;
+) -> Rc<[(TableId, TableLockMode)]> {
+    let roots = || plan.changes.iter().map(|(_, root)| root).chain([&plan.root]);
+    let mut modes = BTreeMap::new();
+    let mut scans: Vec<&TableScan> = Vec::new();
+    let mut open = Vec::from_iter(&plan.ctes);
+    open.extend(plan.detached.iter().flat_map(|all| all.iter()).map(|subquery| &subquery.plan));
+    for root in roots() {
+        let (query, subqueries) = parts_of(root);
+        open.extend(query.into_iter().chain(subqueries.iter().map(|subquery| &subquery.plan)));
+        // PostgreSQL checks each inserted row, and takes the lock also for a null. No check is queued here for such a row.
+        if let PlanRoot::Insert(InsertPlan { table, conflict: None, .. }) = root {
+            for key in table.foreign_keys.iter().filter(|key| !key.deferred) {
+                raise(&mut modes, key.table, TableLockMode::RowShare);
+            }
         }
-        written.extend(catalog.partition_tree(&table).skip(1).cloned());
-        let mut read = |table| {
-            for partition in catalog.partition_tree(table) {
-                tables.entry(partition.id).or_insert(TableUse::Read);
-            }
-        };
-        // The tables that its foreign keys refer to are read.
-        table
-            .foreign_keys
-            .iter()
-            .filter(|key| visited_keys.insert(key.table))
-            .filter_map(|key| catalog.table_by_oid(key.table))
-            .for_each(&mut read);
-        // A table that refers to it or to an ancestor is written if the key's action changes rows, and otherwise read.
-        for (child, at) in catalog
-            .ancestors(&table)
-            .filter(|ancestor| visited_targets.insert(ancestor.oid))
-            .flat_map(|ancestor| catalog.references_to(ancestor.oid))
+        if let PlanRoot::Update(UpdatePlan { source: ChangeSource::Scan(source), .. })
+        | PlanRoot::Delete(DeletePlan { source: ChangeSource::Scan(source), .. }) = root
         {
-            let key = &child.foreign_keys[*at];
-            if key.table == first.oid && !removes && !key.referenced.iter().any(is_assigned) {
-                continue; // its keys stay the same
-            }
-            if key.changes_rows() {
-                written.push(Rc::clone(child));
-            } else {
-                read(child);
+            add_scanned(&source.scan, TableLockMode::RowExclusive, catalog, &mut modes);
+        }
+        if let Some(target) = root.target() {
+            raise(&mut modes, target.oid, TableLockMode::RowExclusive);
+            for table in referenced_tables(target, catalog) {
+                raise(&mut modes, table.oid, TableLockMode::AccessShare);
             }
         }
     }
+    while let Some(node) = open.pop() {
+        open.extend(node.inputs());
+        match node {
+            PhysicalPlan::Scan(scan) => scans.push(scan),
+            PhysicalPlan::HashJoin { lookup: Some(lookup), .. } => scans.push(&lookup.scan),
+            PhysicalPlan::Lock { tables, .. } => {
+                tables.iter().for_each(|locked| {
+                    raise(&mut modes, locked.table.oid, TableLockMode::RowShare)
+                });
+            }
+            _ => {} // reads only its inputs
+        }
+    }
+    scans
+        .into_iter()
+        .for_each(|scan| add_scanned(scan, TableLockMode::AccessShare, catalog, &mut modes));
+
+    // The binder has looked up all partitions of a named table, also those that the plan does not scan.
+    let all_named = BTreeSet::from_iter(named);
+    let is_wanted = |oid: &u32| {
+        let parent = catalog.table_by_oid(*oid).and_then(|table| table.parent.as_ref());
+        parent.is_none_or(|parent| !all_named.contains(&parent.oid))
+    };
+    let is_view = |oid: &u32| catalog.view_by_oid(*oid).is_some();
+    let target = plan.root.target().map(|table| table.oid);
+    // The views above the target precede it.
+    let views = named.iter().copied().take_while(|oid| target.is_some() && is_view(oid));
+    views.clone().for_each(|oid| raise(&mut modes, oid, TableLockMode::RowExclusive));
+    let order = views.chain(target).chain(named.iter().copied().filter(is_wanted));
+    let mut seen = BTreeSet::new();
+    let relations = order.chain(modes.keys().copied()).filter(|oid| seen.insert(*oid));
+    let relations = relations.filter_map(|oid| catalog.relation_by_oid(oid));
+    let mode = |relation: &Relation| {
+        modes.get(&relation.oid()).copied().unwrap_or(TableLockMode::AccessShare)
+    };
+    relations
+        .flat_map(|relation| {
+            let mode = mode(relation);
+            relation.lock_ids().map(move |id| (id, mode))
+        })
+        .collect()
+}
+
+/// Returns the tables and partitions to which a table or its partitions refer. Its writers lock them with ACCESS SHARE, because a
+/// schema change that moves their keys fences these writers, and must have waited for them.
+pub(crate) fn referenced_tables<'a>(
+    table: &Rc<TableDescriptor>,
+    catalog: &'a Catalog,
+) -> Vec<&'a Rc<TableDescriptor>> {
+    let keys = catalog.partition_tree(table).flat_map(|part| &part.foreign_keys);
+    let oids = BTreeSet::from_iter(keys.map(|key| key.table));
+    let tables = oids.into_iter().filter_map(|oid| catalog.table_by_oid(oid));
+    tables.flat_map(|table| catalog.partition_tree(table)).collect()
+}
+
+/// The modes by the OIDs of the tables.
+type Modes = BTreeMap<u32, TableLockMode>;
+
+fn raise(modes: &mut Modes, oid: u32, mode: TableLockMode) {
+    let known = modes.entry(oid).or_insert(mode);
+    *known = mode.max(*known);
+}
+
+/// Adds the table of a scan and the partitions that it reads. A scan that locks or changes rows passes its mode on to them.
+fn add_scanned(scan: &TableScan, mut mode: TableLockMode, catalog: &Catalog, modes: &mut Modes) {
+    if scan.lock.is_some() {
+        mode = mode.max(TableLockMode::RowShare);
+    }
+    raise(modes, scan.table.oid, mode);
+    if scan.row_ids || scan.lock.is_some() {
+        mode = modes[&scan.table.oid];
+    }
+    match &scan.partitions {
+        Some(partitions) => {
+            partitions.scans.iter().for_each(|part| add_scanned(part, mode, catalog, modes))
+        }
+        None => catalog.partition_tree(&scan.table).for_each(|part| raise(modes, part.oid, mode)),
+    }
+}
+
+/// Whether a change can lead to a check or an action of a foreign key.
+fn has_key_events(root: &PlanRoot, table: &TableDescriptor, catalog: &Catalog) -> bool {
+    let events = root.events();
+    let is_changed = |id: &u16| {
+        events.iter().any(|(event, values)| {
+            let is_assigned = |column: &ColumnDescriptor| {
+                column.generated.is_some()
+                    || values.iter().any(|(at, _)| table.columns[*at].id == *id)
+            };
+            *event == TriggerKind::DELETE
+                || *event == TriggerKind::UPDATE && table.column_by_id(*id).is_some_and(is_assigned)
+        })
+    };
+    let mut keys =
+        catalog.references_to(table.oid).iter().map(|(child, at)| &child.foreign_keys[*at]);
+    !table.foreign_keys.is_empty() || keys.any(|key| key.referenced.iter().any(is_changed))
 }

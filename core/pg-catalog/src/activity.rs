@@ -1,6 +1,6 @@
 //! `pg_stat_activity`, `pg_stat_ssl` and `pg_locks`: the sessions of all nodes and their locks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::functions::Outcome;
 use crate::row_builder::RowBuilder;
@@ -8,12 +8,11 @@ use crate::rows::Source;
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
-use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
-use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_sql::context::activity::SessionView;
 use shardforge_sql::context::blocking::blockers;
 use shardforge_sql::context::execution::ExecContext;
@@ -137,13 +136,12 @@ fn advisory(line: RowBuilder, key: &Key) -> RowBuilder {
 }
 
 pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
-    let relations = source.catalog.relations(source.database);
-    let tables: BTreeMap<TableId, u32> = relations
-        .filter_map(|relation| match relation {
-            Relation::Table(table) => Some((table.id, table.oid)),
-            _ => None, // has no locks of its own
-        })
-        .collect();
+    let relations = source
+        .catalog
+        .relations(source.database)
+        .chain(source.catalog.present().relations(source.database));
+    let tables: BTreeMap<TableId, u32> =
+        relations.flat_map(|relation| relation.lock_ids().map(|id| (id, relation.oid()))).collect();
     let mut rows = Vec::new();
     let all = source.context.services.all_sessions().await;
     let mut holders = BTreeMap::new();
@@ -153,21 +151,21 @@ pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
         if let Some(open) = &session.open {
             let virtual_lock = line("ExclusiveLock", true).text("locktype", "virtualxid");
             rows.push(virtual_lock.text("virtualxid", &virtual_id(session)).done());
-            for &(table, what, is_closed) in &open.tables {
-                let mode = match (what, is_closed) {
-                    (TableUse::Read, false) => "AccessShareLock",
-                    (TableUse::Write, false) => "RowExclusiveLock",
-                    (TableUse::Write, true) => "ExclusiveLock",
-                    (TableUse::Read, true) => "AccessExclusiveLock",
-                };
-                let Some(oid) = tables.get(&table) else { continue };
-                let waits =
-                    is_closed && all.iter().any(|other| session.awaits_user(table, what, other));
-                let line = line(mode, !waits).text("locktype", "relation");
-                rows.push(line.oid("database", source.database).oid("relation", *oid).done());
+            let held =
+                open.tables.iter().flat_map(|(id, held)| held.iter().map(|mode| (*id, mode)));
+            let all_locks =
+                held.map(|lock| (lock, true)).chain(open.awaited_table.map(|lock| (lock, false)));
+            let locks = all_locks
+                .filter_map(|((id, mode), is_granted)| Some((*tables.get(&id)?, mode, is_granted)));
+            for (oid, mode, is_granted) in BTreeSet::from_iter(locks) {
+                let since = open.waits_since.filter(|_| !is_granted).map_or(Datum::Null, moment);
+                let line = line(mode.name(), is_granted)
+                    .text("locktype", "relation")
+                    .set("waitstart", since);
+                rows.push(line.oid("database", source.database).oid("relation", oid).done());
             }
-            // A wait for a lock appears as a share lock on the transaction of the first blocker.
-            if let Some(since) = open.waits_since {
+            // A wait for a row appears as a share lock on the transaction of the first blocker.
+            if let Some(since) = open.waits_since.filter(|_| open.awaited_table.is_none()) {
                 let holder = blockers(session, &all, source.context).await.first().copied();
                 holders.extend(holder.map(|blocker| (blocker.process, blocker)));
                 let line = of_transaction(line("ShareLock", false), holder);

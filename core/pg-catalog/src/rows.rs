@@ -65,7 +65,7 @@ pub async fn rows(
     };
     let database = context.facts.database.oid;
     let source =
-        Source { view, context, catalog: context.catalog()?.unaltered(), database, wanted };
+        Source { view, context, catalog: context.catalog()?.of_snapshot(), database, wanted };
     let rows = match row_source {
         RowSource::Rows(compute) => source.collect(&mut compute(&source)).await,
         RowSource::Awaited(compute) => compute(&source).await?,

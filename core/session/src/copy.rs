@@ -11,13 +11,13 @@ use crate::run::describe;
 use crate::session::{End, Session};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::work;
 use shardforge_ddl as ddl;
 use shardforge_execute::copy::read::{self, CopyIn};
 use shardforge_execute::copy::write::CopyOut;
 use shardforge_execute::cursor::{Cursor, Fetched};
 use shardforge_execute::planned::{PlanFacts, Planned};
-use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{
     Copy, CopyFormat, CopySource, Distinct, Expr, ExprKind, Name, ObjectName, Query, Select,
     SelectItem, SetBody, Statement, TableRef, TriggerKind,
@@ -58,7 +58,7 @@ impl Session {
                 let table = ddl::used_table(
                     &context,
                     name,
-                    TableUse::Read,
+                    TableLockMode::AccessShare,
                     privilege::SELECT,
                     context.facts.wait,
                 )
@@ -90,7 +90,7 @@ impl Session {
         let table = match target_view(name, context).await? {
             Some(view) => view,
             None => {
-                ddl::used_table(context, name, TableUse::Write, privilege::INSERT, wait).await?
+                ddl::used_table(context, name, TableLockMode::RowExclusive, privilege::INSERT, wait).await?
             }
         };
         let table = with_referenced(table, context).await?;
@@ -286,7 +286,7 @@ async fn with_referenced(
     let catalog = context.catalog()?;
     let keys = catalog.partition_tree(&table).flat_map(|member_table| &member_table.foreign_keys);
     for oid in std::collections::BTreeSet::from_iter(keys.map(|key| key.table)) {
-        ddl::used_oid(context, oid).await?;
+        ddl::used_oid(context, oid, TableLockMode::AccessShare).await?;
     }
     Ok(context.catalog()?.table_by_oid(table.oid).cloned().unwrap_or(table))
 }

@@ -12,10 +12,10 @@ use crate::run::{Completion, Request, describe};
 use crate::session::Session;
 use crate::transaction::Block;
 use shardforge_base::error::SqlError;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::blind::is_blind_insert;
 use shardforge_execute::planned::Planned;
 use shardforge_execute::point::first_row;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
 use shardforge_planner::plan::Field;
@@ -213,8 +213,9 @@ impl Session {
         };
         // Some schema changes do not wait for the leases of the catalog. All wait for the writers of their table.
         let is_writer = || {
-            let uses = open.txn.table_uses();
-            planned.tables.iter().all(|(table, _)| uses.contains(&(*table, TableUse::Write)))
+            planned.tables.iter().all(|(table, _)| {
+                open.txn.table_modes(*table).contains(TableLockMode::RowExclusive)
+            })
         };
         if planned.has_fixed_names && is_blind() && is_writer() && open.txn.keep_timestamp(version)
         {

@@ -11,9 +11,9 @@ use crate::run::Request;
 use crate::session::Session;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::planned::{self, Planned};
 use shardforge_kv::knob;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
 use shardforge_sql::context::transaction::OpenTransaction;
@@ -105,7 +105,8 @@ impl Session {
         if let Work::Planned(plan) = &request.prepared.work
             && let Some(plan) = plan.borrow().as_ref()
         {
-            let written = plan.tables.iter().filter(|(_, what)| *what == TableUse::Write);
+            let written =
+                plan.tables.iter().filter(|(_, what)| *what == TableLockMode::RowExclusive);
             self.transactions.refused = written.map(|(table, _)| *table).collect();
         }
         if refusals <= 1 {

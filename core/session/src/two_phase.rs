@@ -90,7 +90,7 @@ impl Session {
     /// Returns what a transaction has done that cannot outlive its session.
     async fn obstacle(&self, open: &OpenTransaction) -> Result<Option<&'static str>, SqlError> {
         let catalog = open.catalog().await?;
-        let tables = open.txn.used_tables();
+        let tables = open.txn.table_uses();
         let is_temporary = |id| {
             catalog.table_of_rows(id).is_some_and(|table| table.schema == self.temporary.schema())
         };
@@ -100,7 +100,7 @@ impl Session {
             Some("operated on temporary objects")
         } else if open.is_earlier() || open.has_changed_catalog() {
             Some("changed the schema or imported a snapshot")
-        } else if tables.iter().any(|(.., is_closed)| *is_closed)
+        } else if tables.iter().any(|(_, held)| held.iter().any(|mode| !mode.is_weak()))
             || self.advisory.has_transaction_locks()
         {
             Some("taken a table lock or an advisory lock")

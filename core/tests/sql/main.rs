@@ -44,6 +44,7 @@ mod scripts;
 mod sessions;
 mod strengths;
 mod system_views;
+mod table_locks;
 mod twins;
 mod upgrade;
 mod upsert;

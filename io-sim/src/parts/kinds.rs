@@ -139,6 +139,8 @@ impl PeerMessageKind {
             RequestBody::Beat(..) | RequestBody::CoordinatorDead { .. } => Self::Liveness,
             RequestBody::PlaceFence(..)
             | RequestBody::CloseTable(..)
+            | RequestBody::LockTable(..)
+            | RequestBody::ReleaseDescriptors { .. }
             | RequestBody::PreparedUser(..) => Self::Schema,
             RequestBody::Advisory(..) | RequestBody::AdvisoryReported { .. } => Self::Advisory,
             RequestBody::ReserveNotifications { .. }

@@ -6,6 +6,7 @@ use crate::routine::trigger;
 use crate::security::{authorizer, policy};
 use crate::table::statistics;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
 use shardforge_pg_catalog::EXTENSIONS;
 use shardforge_planner::catalog::address::class;
@@ -92,7 +93,15 @@ pub(crate) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
         }
     }
     let (class, object, part) = locate(&comment.target, &catalog, context)?;
+    let relation = catalog.relation_by_oid(object).cloned();
     drop(catalog);
+    for id in relation.iter().flat_map(Relation::lock_ids).filter(|id| !context.open.is_new(*id)) {
+        context
+            .open
+            .txn
+            .take_table_lock(id, TableLockMode::ShareUpdateExclusive, context.facts.wait)
+            .await?;
+    }
     set(class, object, part, comment.text.clone().unwrap_or_default(), context).await
 }
 

@@ -326,6 +326,7 @@ pub(crate) async fn remove_table(
     locked: &Locked<TableDescriptor>,
 ) -> Result<(), SqlError> {
     let table = &locked.value;
+    Box::pin(crate::table::foreign_key::lock_referenced(table, &[], context)).await?;
     remove_lineage(table.oid, context).await?;
     rows::delete(&context.open.txn, locked).await?;
     names::release(context, table.database, &table.schema, &table.name).await?;

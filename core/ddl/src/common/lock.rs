@@ -19,7 +19,8 @@ use crate::security::authorizer;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_base::table_lock::TableLockMode;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::ObjectName;
@@ -32,7 +33,7 @@ use shardforge_planner::catalog::descriptor::{
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeDescriptor, ViewDescriptor};
 use shardforge_planner::catalog::operator::OperatorDescriptor;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::Descriptor;
 use shardforge_planner::catalog::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use shardforge_sql::context::execution::ExecContext;
@@ -46,8 +47,13 @@ pub(crate) const LOOKUP_ROWS: usize = 250;
 
 /// An object that a schema change can lock.
 pub(crate) trait Lockable: Descriptor {
-    /// Returns the table to lock against its users, if the object is one.
+    /// Returns the object as a table, if it is one.
     fn table(&self) -> Option<&TableDescriptor> {
+        None
+    }
+
+    /// Returns the object as a relation, if it is one.
+    fn relation(self: Rc<Self>) -> Option<Relation> {
         None
     }
 }
@@ -56,11 +62,25 @@ impl Lockable for TableDescriptor {
     fn table(&self) -> Option<&TableDescriptor> {
         Some(self)
     }
+
+    fn relation(self: Rc<Self>) -> Option<Relation> {
+        Some(Relation::Table(self))
+    }
 }
 
-impl Lockable for SequenceDescriptor {}
+impl Lockable for SequenceDescriptor {
+    fn relation(self: Rc<Self>) -> Option<Relation> {
+        Some(Relation::Sequence(self))
+    }
+}
+
+impl Lockable for ViewDescriptor {
+    fn relation(self: Rc<Self>) -> Option<Relation> {
+        Some(Relation::View(self))
+    }
+}
+
 impl Lockable for TypeDescriptor {}
-impl Lockable for ViewDescriptor {}
 impl Lockable for RoutineDescriptor {}
 impl Lockable for OperatorDescriptor {}
 impl Lockable for CastDescriptor {}
@@ -79,18 +99,17 @@ pub(crate) async fn bind<D: Lockable>(
     context: &ExecContext,
     find: impl Fn(&Catalog) -> Result<Option<Rc<D>>, SqlError>,
 ) -> Result<Option<Locked<D>>, SqlError> {
-    bind_against(context, TableUse::Read, find).await
+    bind_against(context, TableLockMode::AccessExclusive, find).await
 }
 
-/// As [`bind`], but does not wait for transactions that use the table only in a weaker way than `from`. With `None`
-/// it excludes only other schema changes.
+/// As [`bind`], with another mode for the lock of a relation. With `None` it excludes only other changes of the descriptor.
 pub(crate) async fn bind_against<D: Lockable>(
     context: &ExecContext,
-    from: impl Into<Option<TableUse>>,
+    mode: impl Into<Option<TableLockMode>>,
     find: impl Fn(&Catalog) -> Result<Option<Rc<D>>, SqlError>,
 ) -> Result<Option<Locked<D>>, SqlError> {
     let find = |catalog: &Catalog| find(catalog).map(Vec::from_iter);
-    Ok(bind_all(context, from.into(), &find).await?.pop())
+    Ok(bind_all(context, mode.into(), &find).await?.pop())
 }
 
 /// Finds objects in a catalog.
@@ -99,7 +118,7 @@ type Finder<'a, D> = &'a dyn Fn(&Catalog) -> Result<Vec<Rc<D>>, SqlError>;
 /// As [`bind_against`], for any number of objects.
 pub(crate) async fn bind_all<D: Lockable>(
     context: &ExecContext,
-    from: Option<TableUse>,
+    mode: Option<TableLockMode>,
     find: Finder<'_, D>,
 ) -> Result<Vec<Locked<D>>, SqlError> {
     let open = &context.open;
@@ -110,8 +129,7 @@ pub(crate) async fn bind_all<D: Lockable>(
         if found.is_empty() {
             return Ok(Vec::new());
         }
-        close(found.iter().filter_map(|descriptor| descriptor.table()).collect(), from, context)
-            .await?;
+        close(found.iter().cloned().filter_map(D::relation).collect(), mode, context).await?;
         let mut locked = Vec::with_capacity(found.len());
         for descriptor in &found {
             context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
@@ -135,14 +153,18 @@ pub(crate) async fn bind_all<D: Lockable>(
     Err(TxnError::Serialization("other transactions changed the object too often").into())
 }
 
-/// Begins a schema change, and waits for the transactions whose use of these tables is `from` or stronger.
+/// Begins a schema change, and locks relations in a mode.
 async fn close(
-    mut tables: Vec<&TableDescriptor>,
-    from: Option<TableUse>,
+    relations: Vec<Relation>,
+    mode: Option<TableLockMode>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let open = &context.open;
     let wait = context.facts.wait;
+    let mut tables = Vec::from_iter(relations.iter().filter_map(|relation| match relation {
+        Relation::Table(table) => Some(&**table),
+        Relation::Index(..) | Relation::Sequence(_) | Relation::View(_) => None,
+    }));
     for table in &tables {
         let catalog = open.catalog().await?;
         if catalog
@@ -153,19 +175,32 @@ async fn close(
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
-        if from.is_some() {
+        if mode.is_some() {
             shardforge_execute::trigger::check_no_events(table, context)?;
         }
     }
     open.change_catalog()?;
     tables.retain(|table| !open.is_new(table.id));
-    let Some(from) = from else { return Ok(()) };
+    let Some(mode) = mode else { return Ok(()) };
+
+    // These locks protect no rows, so the timestamp stays.
+    for relation in &relations {
+        let is_later = |id| matches!(relation, Relation::Table(table) if table.id == id && TableLockMode::Share <= mode);
+        for id in relation.lock_ids() {
+            if !open.is_new(id) && !open.is_new_sequence(id.0) && !is_later(id) {
+                open.txn.take_table_lock(id, mode, wait).await?;
+            }
+        }
+    }
+    if mode < TableLockMode::Share {
+        return Ok(());
+    }
     for some in tables.chunks(shardforge_kv::knob::tables_at_once()) {
         context.tick(LOOKUP_ROWS * (some.len() - 1)).await;
         open.txn
-            .lock_tables(&Vec::from_iter(some.iter().map(|table| table.id)), from, wait)
+            .lock_tables(&Vec::from_iter(some.iter().map(|table| table.id)), mode, wait)
             .await?;
-        if from == TableUse::Read {
+        if mode == TableLockMode::AccessExclusive {
             for table in some {
                 open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
             }
@@ -187,7 +222,7 @@ pub(crate) async fn see_dependents(context: &ExecContext) -> Result<(), SqlError
 pub async fn used_table(
     context: &ExecContext,
     name: &ObjectName,
-    what: TableUse,
+    what: TableLockMode,
     rights: Rights,
     wait: LockWait,
 ) -> Result<Rc<TableDescriptor>, SqlError> {
@@ -204,14 +239,15 @@ pub async fn used_table(
 pub async fn used_oid(
     context: &ExecContext,
     oid: u32,
+    what: TableLockMode,
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
-    used(context, TableUse::Read, context.facts.wait, find).await
+    used(context, what, context.facts.wait, find).await
 }
 
 pub(crate) async fn used(
     context: &ExecContext,
-    what: TableUse,
+    what: TableLockMode,
     wait: LockWait,
     find: impl Fn(&Catalog) -> Result<Option<Rc<TableDescriptor>>, SqlError>,
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
@@ -220,8 +256,8 @@ pub(crate) async fn used(
         context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
-        let uses =
-            Vec::from_iter(catalog.partition_tree(&table).map(|partition| (partition.id, what)));
+        let parts = catalog.partition_tree(&table).cloned().map(Relation::Table);
+        let uses = Vec::from_iter(parts.flat_map(|part| part.lock_ids()).map(|id| (id, what)));
         let Some(closed) = open.use_tables(&uses, false) else { return Ok(Some(table)) };
         open.await_tables(closed, &uses, wait, &context.services).await?;
     }
@@ -260,7 +296,7 @@ pub(crate) async fn fenced_tables(
     let find = |catalog: &Catalog| {
         Ok(Vec::from_iter(oids.iter().filter_map(|oid| catalog.table_by_oid(*oid).cloned())))
     };
-    let all = bind_all(context, Some(TableUse::Read), &find).await?;
+    let all = bind_all(context, Some(TableLockMode::AccessExclusive), &find).await?;
     fence_all(context, all.iter().collect()).await?;
     Ok(all)
 }
@@ -278,7 +314,16 @@ pub(crate) async fn named_table(
     context: &ExecContext,
     name: &ObjectName,
 ) -> Result<Locked<TableDescriptor>, SqlError> {
-    bind(context, |catalog: &Catalog| names::table(context, catalog, name).map(Some))
+    named_table_in(context, name, TableLockMode::AccessExclusive).await
+}
+
+/// As [`named_table`], in a mode.
+pub(crate) async fn named_table_in(
+    context: &ExecContext,
+    name: &ObjectName,
+    mode: TableLockMode,
+) -> Result<Locked<TableDescriptor>, SqlError> {
+    bind_against(context, mode, |catalog: &Catalog| names::table(context, catalog, name).map(Some))
         .await?
         .ok_or_else(|| names::undefined(name))
 }

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use crate::common::lock::{LOOKUP_ROWS, see_dependents, used_oid};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
@@ -70,7 +71,7 @@ pub(crate) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
         rows::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
         return open.renew_catalog(services).await;
     }
-    let table = used_oid(context, oid).await?;
+    let table = used_oid(context, oid, TableLockMode::AccessShare).await?;
     let Some(table) = table.filter(|table| !is_written(context, table.key())) else {
         return Ok(());
     };

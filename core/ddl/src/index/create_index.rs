@@ -9,7 +9,7 @@ use crate::table::inherit;
 use crate::table::new_version::{added_id, replace};
 use crate::types::collation;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_kv::replica::request::TableUse;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{CreateIndex, Name};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -30,7 +30,8 @@ pub(crate) async fn create_index(
         Ok((!skipped).then_some(table))
     };
     let is_online = create.concurrently;
-    let locked = lock::bind_against(context, (!is_online).then_some(TableUse::Write), find).await?;
+    let mode = if is_online { TableLockMode::ShareUpdateExclusive } else { TableLockMode::Share };
+    let locked = lock::bind_against(context, mode, find).await?;
     let Some(locked) = locked else {
         let name = create.name.as_ref().map_or("", |name| &name.text);
         return names::skip_or_fail(context, names::exists_already(name), true);

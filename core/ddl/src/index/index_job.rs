@@ -22,10 +22,11 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::key::Span;
 use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::time::{Mono, Wall};
 use shardforge_execute::write::TableWriter;
 use shardforge_kv::knob;
-use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, LockWait, Locking, ScanRequest};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -122,7 +123,11 @@ async fn publish(
     change: impl AsyncFnOnce(&mut TableDescriptor, usize, IndexBuild) -> Result<bool, SqlError>,
 ) -> Result<(), SqlError> {
     let table = |catalog: &Catalog| Ok(find(catalog, index).map(|(table, _)| table));
-    let Some(locked) = lock::bind_against(context, None, table).await? else { return Ok(()) };
+    let Some(locked) =
+        lock::bind_against(context, TableLockMode::ShareUpdateExclusive, table).await?
+    else {
+        return Ok(());
+    };
     let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
     if let Some(at) = new.indexes.iter().position(|stored_index| stored_index.oid == index)
         && let Some(build) = new.indexes[at].options.build
@@ -188,9 +193,13 @@ impl IndexJob {
 
         // Batches and comparisons use the table as a writer does. If that is not possible now, wait and repeat.
         if matches!(self.next, Step::Fill(..) | Step::Compare)
-            && !context.open.txn.use_table(table.id, TableUse::Write)
+            && !context.open.txn.use_table(table.id, TableLockMode::RowExclusive)
         {
-            context.open.txn.await_table(table.id, context.facts.wait).await?;
+            context
+                .open
+                .txn
+                .await_table(table.id, TableLockMode::RowExclusive, context.facts.wait)
+                .await?;
             return Ok(Some(self));
         }
         self.next = match std::mem::take(&mut self.next) {

@@ -6,7 +6,7 @@ use crate::common::{lock, names};
 use crate::index::{index_job, keys};
 use crate::table::{backfill, new_version};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_kv::replica::request::TableUse;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{ObjectKind, ObjectName};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -94,9 +94,13 @@ async fn rebuild(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
-    let Some(locked) =
-        lock::bind_against(context, (!is_online).then_some(TableUse::Read), find).await?
-    else {
+    // Offline, PostgreSQL locks the index against readers, and each query of the table opens all of its indexes.
+    let mode = if is_online {
+        TableLockMode::ShareUpdateExclusive
+    } else {
+        TableLockMode::AccessExclusive
+    };
+    let Some(locked) = lock::bind_against(context, mode, find).await? else {
         return Ok(());
     };
     let old = &locked.value;

@@ -4,6 +4,7 @@ use crate::common::{definition, lock, names};
 use crate::routine::{function, trigger_rules};
 use crate::table::change::TableChange;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{
     AlterTableAction, CreateTrigger, Name, ObjectName, RoutineKind, RoutineName, TriggerChoice,
     TriggerKind,
@@ -22,7 +23,9 @@ pub(crate) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
     }
 
     // Lock the table, and check the clauses and the function.
-    let mut change = TableChange::new(context, lock::named_table(context, &create.table).await?);
+    let locked =
+        lock::named_table_in(context, &create.table, TableLockMode::ShareRowExclusive).await?;
+    let mut change = TableChange::new(context, locked);
     trigger_rules::check(create, &change.new)?;
     let Some(function) = function(&create.function, context).await? else { return Ok(()) };
 

@@ -17,9 +17,10 @@ use crate::table::{
     validate,
 };
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{
-    AlterSequence, AlterTable, AlterTableAction, ColumnChange, Name, ObjectKind, SequenceOptions,
-    TableConstraint, TableConstraintKind, TableSetting,
+    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnSetting, Name, ObjectKind,
+    SequenceOptions, TableConstraint, TableConstraintKind, TableSetting,
 };
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::current_row::check_no_cursor;
@@ -63,6 +64,11 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         (Some(Relation::Table(table)), actions)
             if trigger::switches_nothing(actions, table, &*context.catalog()?) =>
         {
+            context
+                .open
+                .txn
+                .take_table_lock(table.id, TableLockMode::ShareRowExclusive, context.facts.wait)
+                .await?;
             return check_no_cursor(context, table, "ALTER TABLE");
         }
         _ => {} // a table
@@ -83,7 +89,8 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         true => names::find_table(context, catalog, &alter.name),
         false => names::table(context, catalog, &alter.name).map(Some),
     };
-    let Some(locked) = lock::bind(context, find).await? else {
+    let mode = alter.actions.iter().map(lock_mode).max().unwrap_or(TableLockMode::AccessExclusive);
+    let Some(locked) = lock::bind_against(context, mode, find).await? else {
         names::skipped(context, &alter.name);
         return Ok(());
     };
@@ -91,6 +98,30 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
     let mut change = TableChange::new(context, locked);
     (change.recursion.only, change.recursion.is_named) = (alter.only, true);
     apply_all(change, alter).await
+}
+
+/// Returns the mode in which an action locks its table.
+fn lock_mode(action: &AlterTableAction) -> TableLockMode {
+    match action {
+        AlterTableAction::Options(_)
+        | AlterTableAction::ResetOptions(_)
+        | AlterTableAction::Setting(TableSetting::Cluster(_))
+        | AlterTableAction::AlterColumn {
+            change:
+                ColumnChange::Setting(
+                    ColumnSetting::Statistics(_) | ColumnSetting::Set(_) | ColumnSetting::Reset(_),
+                ),
+            ..
+        } => TableLockMode::ShareUpdateExclusive,
+        // A validation that cannot run beside writers fences them.
+        AlterTableAction::ValidateConstraint(_)
+        | AlterTableAction::EnableTrigger(..)
+        | AlterTableAction::AddConstraint(TableConstraint {
+            kind: TableConstraintKind::ForeignKey(_),
+            ..
+        }) => TableLockMode::ShareRowExclusive,
+        _ => TableLockMode::AccessExclusive, // readers could notice the change
+    }
 }
 
 async fn apply_all(mut change: TableChange<'_>, alter: &AlterTable) -> Result<(), SqlError> {

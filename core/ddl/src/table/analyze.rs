@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use crate::common::{lock, names};
 use crate::table::sample::RowSample;
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::id::IndexId;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::columnar::portable::is_portable;
 use shardforge_kv::knob;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{CommandNumber, LockWait, TxnOptions};
 use shardforge_parser::ast::{ObjectName, Vacuum};
@@ -136,12 +136,12 @@ fn indexed_expressions(
     all
 }
 
-/// Returns the OIDs of the named tables, or of all tables of the database, as far as the role may maintain them.
-pub(crate) async fn permitted(
+/// Returns the named tables, or all tables of the database, as far as the role may maintain them. The flag is set for the named ones.
+async fn permitted(
     statement: &Vacuum,
     verb: &str,
     context: &ExecContext,
-) -> Result<Vec<u32>, SqlError> {
+) -> Result<Vec<(Rc<TableDescriptor>, bool)>, SqlError> {
     let catalog = context.open.catalog().await?;
     let database = &context.facts.database;
     let mut tables = Vec::new();
@@ -175,9 +175,9 @@ pub(crate) async fn permitted(
         tables.extend(catalog.tables(database.oid).cloned());
     }
 
-    // Skip the tables that the role may not maintain, the locked ones with SKIP LOCKED, and those without storage.
+    // Skip the tables that the role may not maintain.
     let authority = context.authority(&catalog);
-    let mut oids = Vec::new();
+    let mut found = Vec::new();
     for table in tables {
         if !authority.is_superuser()
             && ![table.owner, database.owner]
@@ -189,64 +189,88 @@ pub(crate) async fn permitted(
                 table.name
             );
             context.notice(NoticeSeverity::Warning, SqlError::new(sqlstate::WARNING, message));
-        } else if statement.skips_locked && is_locked(&table, context).await? {
-            if !named.contains(&table.oid) {
-                continue;
-            }
-            let message = format!("skipping {verb} of \"{}\" --- lock not available", table.name);
-            context.notice(
-                NoticeSeverity::Warning,
-                SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message),
-            );
-        } else if table.routing().is_none() && context.check_session(&catalog, table.oid).is_ok() {
-            oids.push(table.oid);
-            if statement.verbose {
-                let message = format!(
-                    "{}ing \"{}.{}\"",
-                    verb.trim_end_matches('e'),
-                    table.schema,
-                    table.name
-                );
-                context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));
-            }
+        } else if context.check_session(&catalog, table.oid).is_ok() {
+            let is_named = named.contains(&table.oid);
+            found.push((table, is_named));
         }
     }
-    Ok(oids)
+    Ok(found)
 }
 
-/// Analyzes the tables with these OIDs.
-pub(crate) async fn analyze(tables: Vec<u32>, context: &ExecContext) -> Result<(), SqlError> {
-    for oid in tables {
-        let Some(table) = lock::used_oid(context, oid).await? else { continue };
-        let statistics =
-            collect(&context.services, &context.open.txn, &*context.open.catalog().await?, &table)
-                .await?;
-        if context.open.check_writable("ANALYZE").is_ok() {
-            save_statistics(&statistics, &context.open.txn).await?;
+/// Locks the tables of VACUUM or ANALYZE in their order, and analyzes them if the statement asks for that.
+pub(crate) async fn maintain(
+    statement: &Vacuum,
+    verb: &str,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let open = &context.open;
+    for (table, is_named) in permitted(statement, verb, context).await? {
+        // VACUUM alone does nothing in a single table, so it releases the lock at once.
+        let savepoint = (!statement.analyze).then(|| open.set_inner_savepoint());
+        let obstacle = lock_for(statement, &table, context).await?;
+        if let Some(savepoint) = savepoint {
+            open.roll_back_to(savepoint.number, &context.services).await?;
+            open.release_inner_savepoint(savepoint);
         }
-        // The analysis has seen the changes of this transaction, so its commit must not add them again.
-        let known = &context.services.common.statistics;
-        let mut changed = context.open.changed_rows.borrow_mut();
-        if let Some(at) = changed.iter().position(|(oid, _)| *oid == table.oid) {
-            known.count(table.oid, changed.remove(at).1);
+        if let Some((state, reason)) = obstacle {
+            if is_named {
+                let message = format!("skipping {verb} of \"{}\" --- {reason}", table.name);
+                context.notice(NoticeSeverity::Warning, SqlError::new(state, message));
+            }
+            continue;
         }
-        known.put(statistics);
-        known.count_analysis(table.oid, false, context.services.clock.now().wall);
+        if statement.verbose && table.routing().is_none() {
+            let message =
+                format!("{}ing \"{}.{}\"", verb.trim_end_matches('e'), table.schema, table.name);
+            context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));
+        }
+        if statement.analyze {
+            analyze(table.oid, context).await?;
+        }
     }
     Ok(())
 }
 
-/// Returns whether another transaction keeps writers from a table. The locks of its partitions do not count.
-async fn is_locked(table: &TableDescriptor, context: &ExecContext) -> Result<bool, SqlError> {
+/// Locks a table for maintenance. Returns the SQLSTATE and the reason if the statement must skip it.
+async fn lock_for(
+    statement: &Vacuum,
+    table: &TableDescriptor,
+    context: &ExecContext,
+) -> Result<Option<(SqlState, &'static str)>, SqlError> {
     let open = &context.open;
-    if open.txn.is_stale() || open.txn.use_table(table.id, TableUse::Write) {
-        return Ok(false);
+    let is_full = statement.full && !statement.analyze;
+    let mode =
+        if is_full { TableLockMode::AccessExclusive } else { TableLockMode::ShareUpdateExclusive };
+    let wait = if statement.skips_locked { LockWait::No } else { context.facts.wait };
+    match open.lock_relation(table.id, mode, wait, &context.services).await {
+        Err(error) if statement.skips_locked && error.state == sqlstate::LOCK_NOT_AVAILABLE => {
+            return Ok(Some((error.state, "lock not available")));
+        }
+        other => other?,
     }
-    match open.txn.await_table(table.id, LockWait::No).await.map_err(SqlError::from) {
-        Ok(()) => open.renew_catalog(&context.services).await.map(|_| false),
-        Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => Ok(true),
-        Err(error) => Err(error),
+    let is_gone = open.catalog().await?.table_by_oid(table.oid).is_none();
+    Ok(is_gone.then_some((sqlstate::UNDEFINED_TABLE, "relation no longer exists")))
+}
+
+/// Analyzes the table with an OID. A partitioned table has no statistics of its own.
+async fn analyze(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let table = lock::used_oid(context, oid, TableLockMode::AccessShare).await?;
+    let Some(table) = table.filter(|table| table.routing().is_none()) else { return Ok(()) };
+    let statistics =
+        collect(&context.services, &context.open.txn, &*context.open.catalog().await?, &table)
+            .await?;
+    if context.open.check_writable("ANALYZE").is_ok() {
+        save_statistics(&statistics, &context.open.txn).await?;
     }
+    // The analysis has seen the changes of this transaction, so its commit must not add them again.
+    let known = &context.services.common.statistics;
+    let mut changed = context.open.changed_rows.borrow_mut();
+    if let Some(at) = changed.iter().position(|(oid, _)| *oid == table.oid) {
+        known.count(table.oid, changed.remove(at).1);
+    }
+    known.put(statistics);
+    known.count_analysis(table.oid, false, context.services.clock.now().wall);
+    Ok(())
 }
 
 async fn begin(services: &Services, read_only: bool) -> Result<Transaction, SqlError> {

@@ -23,6 +23,7 @@ use crate::table::{inheritance, new_version, sequence};
 use crate::types::collation;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::constraints;
 use shardforge_execute::evaluator::Evaluator;
 use shardforge_execute::foreign_key::settle_table;
@@ -514,12 +515,16 @@ impl<'a> TableChange<'a> {
         }
         let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
         for reference in references {
-            if let Some(locked) = lock::bind(context, find).await? {
+            if let Some(locked) =
+                lock::bind_against(context, TableLockMode::ShareRowExclusive, find).await?
+            {
                 foreign_key::add_to(context, &locked, &reference).await?;
             }
         }
         for name in validated {
-            if let Some(locked) = lock::bind(context, find).await? {
+            if let Some(locked) =
+                lock::bind_against(context, TableLockMode::ShareRowExclusive, find).await?
+            {
                 foreign_key::validate_constraint(context, &locked, &name).await?;
             }
         }
@@ -556,7 +561,10 @@ impl<'a> TableChange<'a> {
         if rewrites {
             settle_table(self.new.oid, context).await?;
         }
-        if rewrites || !trigger::admits_old_writers(&self.old.value, &self.new, context) {
+        let mode = context.open.txn.table_modes(self.old.value.id).iter().last();
+        let admits_writers = mode == Some(TableLockMode::ShareUpdateExclusive)
+            || trigger::admits_old_writers(&self.old.value, &self.new, context);
+        if rewrites || !admits_writers {
             lock::fence(context, &self.old).await?;
         } else if !context.open.is_new(self.new.id) {
             // After a later fence, a rollback must publish this descriptor.

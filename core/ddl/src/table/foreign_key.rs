@@ -18,8 +18,8 @@ use crate::types::collation;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::routing::IndexRef;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::foreign_key::{ForeignLink, find_missing};
-use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{Name, ReferenceAction, References};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
@@ -66,7 +66,7 @@ pub(crate) async fn add(
                 )?;
                 Ok(Some(parent))
             };
-            lock::bind_against(context, TableUse::Write, find).await?
+            lock::bind_against(context, TableLockMode::ShareRowExclusive, find).await?
         }
     };
 
@@ -109,7 +109,7 @@ pub(crate) async fn raise_versions(
     except: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    raise_all(vec![oid], except, Some(TableUse::Write), context).await
+    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), context).await
 }
 
 /// Does the same for the tables that refer to keys which the statement has moved. Their earlier plans lock keys in the old storage.
@@ -176,7 +176,7 @@ async fn renew(locked: &Locked<TableDescriptor>, context: &ExecContext) -> Resul
 async fn raise_all(
     mut open: Vec<u32>,
     except: u32,
-    from: Option<TableUse>,
+    from: Option<TableLockMode>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     while let Some(oid) = open.pop() {
@@ -496,6 +496,28 @@ pub(crate) fn check_columns(
     for (from, to) in key.columns.iter().zip(&key.referenced) {
         if let (Some(from), Some(to)) = (table.column_by_id(*from), parent.column_by_id(*to)) {
             check_types(&key.name, from, to)?;
+        }
+    }
+    Ok(())
+}
+
+/// Locks the tables to which the foreign keys of `old` refer, except for the `kept` keys. PostgreSQL drops triggers of these tables.
+pub(crate) async fn lock_referenced(
+    old: &TableDescriptor,
+    kept: &[ForeignKeyDescriptor],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let txn = &context.open.txn;
+    let mode = TableLockMode::AccessExclusive;
+    let Some(committed) = context.services.catalog.newest() else { return Ok(()) };
+    let dropped = old.foreign_keys.iter().filter(|key| kept.iter().all(|kept| kept.oid != key.oid));
+    // The copy of a key in a partition has no triggers there.
+    let dropped = dropped.filter(|key| old.original_of(key.oid).is_none());
+    for table in dropped.filter_map(|key| committed.table_by_oid(key.table)) {
+        for part in committed.partition_tree(table) {
+            if !txn.table_modes(part.id).contains(mode) {
+                txn.take_table_lock(part.id, mode, context.facts.wait).await?;
+            }
         }
     }
     Ok(())

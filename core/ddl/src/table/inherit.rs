@@ -16,8 +16,8 @@ use crate::table::{alter_column, check, columns, foreign_key, inheritance, renam
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::planned::PlanFacts;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{ColumnChange, ColumnSetting, Name, TriggerKind};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
@@ -154,11 +154,12 @@ pub(crate) async fn replaced(
     if new.foreign_keys.iter().any(|key| key.table == new.oid && !old.foreign_keys.contains(key)) {
         foreign_key::raise_versions(new.oid, new.oid, context).await?;
     }
-    // New indexes let readers continue.
+    // New indexes let readers continue. Other changes lock the children as they have locked the parent.
     let against = if keeps_rest && new.indexes.starts_with(&old.indexes) {
-        TableUse::Write
+        TableLockMode::Share
     } else {
-        TableUse::Read
+        let held = context.open.txn.table_modes(old.id).iter().last();
+        held.filter(|mode| !mode.is_weak()).unwrap_or(TableLockMode::AccessExclusive)
     };
     let new = Rc::new(new.clone());
     let needed = needed_for_partitions(old, &new, how);

@@ -8,8 +8,8 @@ use crate::table::{new_version, storage_options, table_as, view};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::TableId;
 use shardforge_base::limit;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::planned::Planned;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{CreateView, ObjectName, Query};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::{MaterializedView, ViewDescriptor, ViewUse};
@@ -72,7 +72,7 @@ pub(crate) async fn create(
     if with_data { fill(&table, plan, context).await.map(Some) } else { Ok(None) }
 }
 
-/// Gives a materialized view new storage, as TRUNCATE does, and fills it. With CONCURRENTLY, readers wait only after that.
+/// Gives a materialized view new storage, as TRUNCATE does, and fills it. With CONCURRENTLY, readers continue in the old storage.
 pub(crate) async fn refresh(
     name: &ObjectName,
     with_data: bool,
@@ -80,11 +80,9 @@ pub(crate) async fn refresh(
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
-
-    // CONCURRENTLY locks out only the writers at first.
-    let from = if concurrently { TableUse::Write } else { TableUse::Read };
+    let mode = if concurrently { TableLockMode::Exclusive } else { TableLockMode::AccessExclusive };
     let locked =
-        lock::bind_against(context, from, find).await?.ok_or_else(|| names::undefined(name))?;
+        lock::bind_against(context, mode, find).await?.ok_or_else(|| names::undefined(name))?;
     let mut new = (*locked.value).clone();
     let Some(materialized) = &mut new.materialized else {
         let message = format!("\"{name}\" is not a materialized view");
@@ -110,11 +108,6 @@ pub(crate) async fn refresh(
     new_version::replace(context, &locked, &new).await?;
     if with_data {
         fill(&Rc::new(new), None, context).await?;
-    }
-
-    // Lock out the readers of the old storage only now that the new one is filled.
-    if concurrently {
-        context.open.txn.exclude_users(locked.value.id, TableUse::Read, context.facts.wait).await?;
     }
     Ok(())
 }

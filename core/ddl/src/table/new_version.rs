@@ -35,6 +35,7 @@ pub(crate) async fn replace_with(
     how: &Recursion,
 ) -> Result<(), SqlError> {
     publication::check_change(&old.value, new)?;
+    Box::pin(foreign_key::lock_referenced(&old.value, &new.foreign_keys, context)).await?;
     let changed = Box::pin(row_type::change_table(&old.value, new, context)).await?;
     let new = &*changed;
     let has_child_tables = context.open.catalog().await?.child_tables(new.oid).next().is_some();

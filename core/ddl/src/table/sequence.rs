@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use crate::common::{lock, names, object_locks};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::planned;
 use shardforge_parser::ast::{AlterSequence, ObjectName, SequenceOptions};
 use shardforge_planner::catalog::descriptor::SequenceDescriptor;
@@ -85,7 +86,12 @@ pub(crate) async fn alter(alter: &AlterSequence, context: &ExecContext) -> Resul
         None if alter.if_exists => Ok(None),
         None => Err(names::undefined(&alter.name)),
     };
-    let Some(locked) = lock::bind(context, find).await? else {
+    let mode = if alter.owner.is_some() {
+        TableLockMode::AccessExclusive
+    } else {
+        TableLockMode::ShareRowExclusive
+    };
+    let Some(locked) = lock::bind_against(context, mode, find).await? else {
         names::skipped(context, &alter.name);
         return Ok(());
     };

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use crate::common::{lock, names};
 use crate::table::{backfill, foreign_key, new_version};
 use shardforge_base::error::SqlError;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{IsolationLevel, Name, ObjectName};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -37,7 +38,11 @@ pub(crate) async fn online(
     if context.open.txn.has_writes() {
         return Ok(false);
     }
-    let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(false) };
+    let Some(locked) =
+        lock::bind_against(context, TableLockMode::ShareUpdateExclusive, find).await?
+    else {
+        return Ok(false);
+    };
     let old = &locked.value;
     let services = &context.services;
     // The reads of this transaction could conflict with the writers.

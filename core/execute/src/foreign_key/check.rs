@@ -7,10 +7,8 @@ use super::link::{ForeignLink, ReferencedKeys, find_key};
 use crate::run::row_bytes;
 use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
-use shardforge_base::id::TableId;
 use shardforge_base::routing::IndexRef;
-use shardforge_kv::replica::request::{LockMode, TableUse};
-use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -66,7 +64,8 @@ async fn exist(
     let wait = context.facts.wait;
     let mut all = vec![false; rows.len()];
     for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
-        let exist = match lock && locks_parent(index_ref.table, context)? {
+        // No other transaction can change a table that this one has created.
+        let exist = match lock && !context.open.is_new(index_ref.table) {
             true => txn.lock_referenced(unfenced(index_ref), &keys, wait).await?,
             false => txn
                 .get_routed(index_ref, &keys, LockMode::None, wait)
@@ -173,18 +172,6 @@ fn unfenced(index_ref: IndexRef) -> IndexRef {
     IndexRef { version: u32::MAX, ..index_ref }
 }
 
-/// Whether referenced keys must be locked. No other transaction can change a table that this one has created.
-fn locks_parent(parent: TableId, context: &ExecContext) -> Result<bool, SqlError> {
-    if context.open.is_new(parent) {
-        return Ok(false);
-    }
-    // A deferred check may meet a partition that its statement has not registered.
-    match context.open.txn.use_table(parent, TableUse::Read) {
-        true => Ok(true),
-        false => Err(TxnError::WrongSchema.into()),
-    }
-}
-
 /// Checks new values before the end of the statement if there are many of them. Those without a referenced row remain queued
 /// if a routine or an action can still change that.
 ///
@@ -213,7 +200,12 @@ pub async fn check_early(table: &TableDescriptor, context: &ExecContext) -> Resu
             defer(id, key, RowStage::AddedReference, values.into_sorted(), &[], context);
             continue;
         }
-        let Some(link) = ForeignLink::find(&catalog, id)?.map(Rc::new) else { continue };
+        while let Some(link) = ForeignLink::find(&*context.catalog()?, id)?
+            && !link.lock_tables(None, context).await?
+        {}
+        let Some(link) = ForeignLink::find(&*context.catalog()?, id)?.map(Rc::new) else {
+            continue;
+        };
         let (orders, rows) = values.into_sorted();
         let lacks = lack_rows(&link, &rows, true, context).await?;
         let checks = orders.into_iter().zip(rows).zip(lacks).filter(|(_, lacks)| *lacks);

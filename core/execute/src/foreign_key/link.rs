@@ -12,8 +12,10 @@ use crate::scan::Scanner;
 use crate::scan_keys::key_value;
 use crate::stored_row::decoded;
 use crate::stored_row::lock_rows;
+use crate::table_uses::referenced_tables;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::routing::IndexRef;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
@@ -166,6 +168,31 @@ impl ForeignLink {
             }
         }
         rows
+    }
+
+    /// Locks the referring table with its partitions in a mode, or with `None` the referenced one for checks. Returns `false` if a wait
+    /// has renewed the catalog. The caller then finds the link again, and repeats the call.
+    pub(super) async fn lock_tables(
+        &self,
+        referring: Option<TableLockMode>,
+        context: &ExecContext,
+    ) -> Result<bool, SqlError> {
+        let table = if referring.is_some() { &self.child } else { &self.parent };
+        let mode = referring.unwrap_or(TableLockMode::RowShare);
+        let catalog = context.catalog()?;
+        let referenced = match mode {
+            TableLockMode::RowExclusive => referenced_tables(&table.descriptor, &catalog),
+            _ => Vec::new(), // no rows are written
+        };
+        let referenced = referenced.into_iter().map(|table| (table, TableLockMode::AccessShare));
+        let parts = catalog.partition_tree(&table.descriptor).map(|part| (part, mode));
+        for (part, mode) in parts.chain(referenced) {
+            if !context.open.lock_reached(part, mode, context.facts.wait, &context.services).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     pub(super) fn id(&self) -> ForeignKeyId {

@@ -15,6 +15,7 @@ use super::check::{check_added, check_removed, defer, have_references, lack_rows
 use super::link::{ForeignLink, find_key};
 use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::foreign_key::ReferentialAction;
@@ -165,8 +166,17 @@ impl KeySchedule {
                 break;
             };
 
-            // The batch ends at the first event that can observe it.
             let list = &self.lists[first];
+            let referring = match list.task {
+                KeyTask::Added => None,
+                KeyTask::NoAction | KeyTask::Restrict => Some(TableLockMode::RowShare),
+                KeyTask::Change => Some(TableLockMode::RowExclusive),
+            };
+            if !list.link.lock_tables(referring, context).await? {
+                continue;
+            }
+
+            // The batch ends at the first event that can observe it.
             let others = self.lists.iter().filter(|other| !std::ptr::eq(*other, list));
             let end =
                 others.filter(|other| list.depends_on(other)).map(EventList::head).chain(end).min();

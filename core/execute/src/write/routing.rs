@@ -10,6 +10,7 @@ use crate::{constraints, partition};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::txn::types::WriteKind;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_sql::context::execution::ExecContext;
@@ -56,6 +57,27 @@ impl Routing {
                 }),
             tags: BTreeMap::new(),
         })
+    }
+
+    /// Locks a partition that a row has reached, and the tables between it and the named one. Returns `false` if a wait has renewed
+    /// the catalog. The transaction then holds one more lock, so repeated calls end.
+    async fn lock(&mut self, part: &TableAccess, context: &ExecContext) -> Result<bool, SqlError> {
+        let catalog = context.catalog()?;
+        let below = catalog
+            .ancestors(&part.descriptor)
+            .take_while(|table| table.oid != self.table.descriptor.oid);
+        for table in Vec::from_iter(below).into_iter().rev() {
+            let mode = TableLockMode::RowExclusive;
+            if !context
+                .open
+                .lock_reached(table, mode, context.facts.wait, &context.services)
+                .await?
+            {
+                self.runs_routines |= Self::new(&self.table, context).runs_routines;
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -108,9 +130,15 @@ impl TableWriter<'_> {
 
     /// Turns to the partition that must store a row.
     pub async fn enter_destination(&mut self, row: &[Datum]) -> Result<(), SqlError> {
-        if let Some(routing) = &self.routing {
+        while let Some(routing) = &mut self.routing {
             let part = partition::destination(&routing.table, row, self.context).await?;
-            self.enter(part);
+            if Rc::ptr_eq(&part, &self.access)
+                || routing.tags.contains_key(&part.descriptor.oid)
+                || Box::pin(routing.lock(&part, self.context)).await?
+            {
+                self.enter(part);
+                break;
+            }
         }
         Ok(())
     }

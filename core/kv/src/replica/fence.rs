@@ -15,7 +15,7 @@ use super::command::Part;
 use super::error::ReplicaError;
 use super::proposer::Tail;
 use super::replica::Replica;
-use super::request::{FenceBody, ShardResponse};
+use super::request::{FenceBody, ShardResponse, TableLockBody, Wait};
 use crate::knob;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::routing::IndexRef;
@@ -52,6 +52,21 @@ impl Fences {
 }
 
 impl Replica {
+    /// Serves a request for a table lock.
+    pub(super) async fn serve_table_lock(
+        &self,
+        body: &TableLockBody,
+    ) -> Result<ShardResponse, ReplicaError> {
+        let term = self.enter().await?;
+        let may_wait = body.wait != Wait::No;
+        let now = self.ports.clock.now().mono;
+        let acquired = self.leader.borrow_mut().locks.acquire_table(body, may_wait, now)?;
+        let Some(acquired) = acquired else { return Ok(ShardResponse::Done) };
+        let token = self.await_lock(term, body.txn, acquired, body.wait).await?;
+        self.confirm(term).await?;
+        Ok(ShardResponse::TableLocked(token, self.leader.borrow().locks.closed_from(body.table)))
+    }
+
     pub(super) async fn place_fence(
         &self,
         body: &FenceBody,

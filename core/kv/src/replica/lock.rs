@@ -7,7 +7,7 @@
 //! goes first, and so does a request for a row that its holders admit. A request waits for a limited time (a slice). The transaction keeps its place in the queue for its next
 //! request.
 //!
-//! A schema change also waits, at each node, for transactions that use its table. It registers these waits here
+//! A transaction that waits in another shard registers this wait in the system shard
 //! ([`LockTable::wait_elsewhere`]), so that deadlocks with lock waits are found.
 //!
 //! # Invariants
@@ -27,7 +27,7 @@ use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::{WaitCycle, WaitEdge};
-use shardforge_base::id::{Incarnation, NodeId, TxnId};
+use shardforge_base::id::{Incarnation, NodeId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
 use shardforge_base::map::{FixedMap, FixedSet, KeyedMap};
@@ -87,6 +87,8 @@ pub struct LockTable {
     locks: KeyedMap<Key, Entry>,
     held: FixedMap<TxnId, Held>,
     waiting: FixedMap<TxnId, Key>,
+    /// The order of the waiters for all modes of a table.
+    table_queues: FixedMap<TableId, Vec<tables::TableWaiter>>,
     /// Transactions that wait for others, but not for a lock of this table.
     elsewhere: FixedMap<TxnId, (TxnRef, Vec<TxnId>)>,
     /// Sessions with advisory locks and their open transactions, in both directions.
@@ -178,23 +180,7 @@ impl LockTable {
         now: Mono,
     ) -> Result<Acquired, ReplicaError> {
         PanicSite::RowLock.pass();
-        self.now = self.now.max(now);
-        if let Some(held) = self.held.get_mut(&txn.id) {
-            held.at = self.now;
-        }
-        if let Some(cycle) = self.victims.remove(&txn.id) {
-            return Err(ReplicaError::Deadlock(cycle));
-        }
-        if self.ended.contains(&txn.id) {
-            return Err(ReplicaError::Refused("the transaction has ended".to_owned()));
-        }
-        if self.waiting.get(&txn.id).is_some_and(|other| other != key) {
-            // The statement that waited there was cancelled.
-            self.stop_waiting(txn.id);
-        }
-        if LOCKS_MAX <= self.locks.len() && !self.locks.contains_key(key) {
-            return Err(ReplicaError::Limit("locks of one shard".to_owned()));
-        }
+        self.admit(txn.id, key, now)?;
         let entry = self.locks.entry(key.clone()).or_default();
         let held = entry.holders.iter_mut().find(|holder| holder.txn == txn.id).map(|holder| {
             holder.only_reads &= !mode.covers(LockMode::NoKeyExclusive);
@@ -225,6 +211,29 @@ impl LockTable {
         self.enqueue(txn, key, mode, held.is_some())
     }
 
+    /// Begins a request for a lock, and ends the transaction's wait for another one.
+    #[inline(always)]
+    fn admit(&mut self, txn: TxnId, key: &Key, now: Mono) -> Result<(), ReplicaError> {
+        self.now = self.now.max(now);
+        if let Some(held) = self.held.get_mut(&txn) {
+            held.at = self.now;
+        }
+        if let Some(cycle) = self.victims.remove(&txn) {
+            return Err(ReplicaError::Deadlock(cycle));
+        }
+        if self.ended.contains(&txn) {
+            return Err(ReplicaError::Refused("the transaction has ended".to_owned()));
+        }
+        if self.waiting.get(&txn).is_some_and(|other| other != key) {
+            // The statement that waited there was cancelled.
+            self.stop_waiting(txn);
+        }
+        if LOCKS_MAX <= self.locks.len() && !self.locks.contains_key(key) {
+            return Err(ReplicaError::Limit("locks of one shard".to_owned()));
+        }
+        Ok(())
+    }
+
     fn enqueue(
         &mut self,
         txn: TxnRef,
@@ -247,12 +256,16 @@ impl LockTable {
         self.waiting.insert(txn.id, key.clone());
         // A waiter may have changed to a weaker mode that can be granted now.
         self.grant_waiters(key);
-        // The transaction may be part of several cycles.
-        while self.waiting.contains_key(&txn.id) {
-            let Some(cycle) = self.find_cycle(txn.id) else { break };
+        self.break_cycles(txn.id);
+        Ok(Acquired::Queued(answer))
+    }
+
+    /// Ends all cycles that contain a waiter.
+    fn break_cycles(&mut self, txn: TxnId) {
+        while self.waiting.contains_key(&txn) {
+            let Some(cycle) = self.find_cycle(txn) else { break };
             self.break_cycle(&cycle);
         }
-        Ok(Acquired::Queued(answer))
     }
 
     /// Registers that a transaction waits for `blockers`, though not for a lock. An empty list ends the wait.
@@ -296,6 +309,12 @@ impl LockTable {
 
     /// Grants the lock to the waiters that nothing before them excludes.
     fn grant_waiters(&mut self, key: &Key) {
+        if !self.table_queues.is_empty()
+            && let Some(table) = tables::table_of(key)
+        {
+            self.grant_table_waiters(table);
+            return self.remove_if_unused(key);
+        }
         while let Some(entry) = self.locks.get_mut(key)
             && let Some(at) = entry.first_free_waiter()
             && let Some(waiter) = entry.waiters.remove(at)
@@ -438,6 +457,7 @@ impl LockTable {
     /// Removes all waiters and returns the senders of their requests, in the order of the transactions. Used when
     /// the leader's term ends.
     pub fn abandon(&mut self) -> Vec<oneshot::Sender<LockResult>> {
+        self.table_queues.clear();
         let entries = self.locks.drain().flat_map(|(_, entry)| entry.waiters);
         let mut waiters: Vec<Waiter> = entries.collect();
         waiters.sort_by_key(|waiter| waiter.txn.id);
@@ -448,6 +468,9 @@ impl LockTable {
     pub fn blockers_of(&self, txn: TxnId) -> Vec<TxnId> {
         if let Some((_, blockers)) = self.elsewhere.get(&txn) {
             return blockers.clone();
+        }
+        if let Some(table) = self.waiting.get(&txn).and_then(tables::table_of) {
+            return self.table_blockers(table, txn);
         }
         let Some(entry) = self.waiting.get(&txn).and_then(|key| self.locks.get(key)) else {
             return self.links.get(&txn).copied().into_iter().collect();
@@ -486,9 +509,13 @@ impl LockTable {
         entry.waiters.iter().find(|waiter| waiter.txn.id == txn)
     }
 
-    /// Breaks a deadlock by ending one wait with an error. The victim is the youngest transaction that was not
+    /// Breaks a deadlock by another order of a queue, or else by ending one wait with an error.
+    /// The victim is the youngest transaction that was not
     /// replayed. If all were, it is the youngest one.
     fn break_cycle(&mut self, cycle: &[TxnId]) {
+        if self.reorder(cycle) {
+            return;
+        }
         let waiting = |txn: &TxnId| match self.elsewhere.get(txn) {
             Some((waiter, _)) => Some(*waiter),
             None => self.waiter(*txn).map(|waiter| waiter.txn),
@@ -519,6 +546,7 @@ mod consistency;
 mod held;
 mod inherited;
 mod savepoint;
+mod tables;
 
 pub use inherited::GrantedLocks;
 #[cfg(test)]

@@ -523,13 +523,27 @@ impl Replica {
         let may_wait = !matches!(wait, Wait::No | Wait::Slice { slice_ms: 0 });
         let now = self.ports.clock.now().mono;
         let acquired = self.leader.borrow_mut().locks.acquire(txn, key, mode, may_wait, now)?;
+        match acquired {
+            Acquired::Granted(token) => Ok(token),
+            queued => self.await_lock(term, txn, queued, wait).await,
+        }
+    }
+
+    /// Returns the token of a lock when it is granted.
+    pub(super) async fn await_lock(
+        &self,
+        term: u64,
+        txn: TxnRef,
+        acquired: Acquired,
+        wait: Wait,
+    ) -> Result<LockToken, ReplicaError> {
         let answer = match acquired {
             Acquired::Granted(token) => return Ok(token),
             Acquired::Queued(answer) => answer,
         };
 
         // Wait in the queue of the lock. After a timeout, release the locks of blockers that are no longer reported.
-        let until = now + wait.duration();
+        let until = self.ports.clock.now().mono + wait.duration();
         let waited = self.ports.clock.timeout_at(until, answer).await.ok();
         if waited.is_none() {
             self.still(term)?;

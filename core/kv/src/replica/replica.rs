@@ -267,6 +267,7 @@ impl Replica {
             RequestBody::Resolve(body) => self.resolve(body).await,
             RequestBody::Settle(body) => self.settle(body).await,
             RequestBody::PreparedUser(table) => self.prepared_user(*table).await,
+            RequestBody::LockTable(body) => Box::pin(self.serve_table_lock(body)).await,
             RequestBody::OldestPrepared => self.oldest_prepared().await,
             RequestBody::Refresh(body) => self.refresh(body).await,
             RequestBody::Ingest(body) => self.ingest(body).await,
@@ -319,6 +320,10 @@ impl Replica {
             }
             RequestBody::Unlock { txn, locks } => {
                 self.leader.borrow_mut().locks.give_back(*txn, locks);
+                Ok(ShardResponse::Done)
+            }
+            RequestBody::ReleaseDescriptors { txn, keys } => {
+                self.leader.borrow_mut().locks.release_some(*txn, keys, Default::default());
                 Ok(ShardResponse::Done)
             }
             RequestBody::Keep { txns } => {

@@ -16,6 +16,7 @@ use crate::storage::packed::PackedPairs;
 use shardforge_base::id::{Epoch, Incarnation, NodeId, ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::IndexRef;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::timestamp::Timestamp;
 
 mod commit;
@@ -29,7 +30,7 @@ pub use commit::{
 };
 pub use fragment::{FragmentBody, FragmentPage};
 pub use history::HistoryBody;
-pub use lock::{LockAnswer, LockBody, LockMode, LockTarget, LockToken, TableUse, Wait};
+pub use lock::{LockAnswer, LockBody, LockMode, LockTarget, LockToken, TableLockBody, Wait};
 
 /// A request to a shard.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -234,6 +235,15 @@ pub enum RequestBody {
         /// The keys, each with the mode that remains and the token of its lock.
         locks: Vec<(Key, LockMode, LockToken)>,
     },
+    /// Locks a table. For the system shard. Response: `TableLocked`, or `Done` if the nodes must be asked for its users.
+    LockTable(Box<TableLockBody>),
+    /// Releases the locks of a running transaction on rows of the catalog. For the system shard.
+    ReleaseDescriptors {
+        /// The transaction.
+        txn: TxnId,
+        /// The keys of the rows.
+        keys: Vec<Key>,
+    },
 }
 
 /// The reads that a follower serves.
@@ -268,6 +278,7 @@ impl RequestBody {
             | Self::Release { .. }
             | Self::ReleaseSince { .. }
             | Self::Unlock { .. }
+            | Self::ReleaseDescriptors { .. }
             | Self::CoordinatorDead { .. }
             | Self::Resolve(_)
             | Self::Settle(_)
@@ -285,6 +296,16 @@ impl RequestBody {
             | Self::Spill(SpillBody::Guard { .. } | SpillBody::DelayReaders { .. })
             | Self::PublishNotifications(_) => RequestRank::Commit,
             _ => RequestRank::Statement, // reads, locks and batches
+        }
+    }
+
+    /// Returns the table or index whose rows a read may lock.
+    pub(crate) fn locked_index(&mut self) -> Option<&mut IndexRef> {
+        match self {
+            Self::Get(GetBody { index_ref, .. }) | Self::Scan(ScanBody { index_ref, .. }) => {
+                Some(index_ref)
+            }
+            _ => None, // no read of rows
         }
     }
 
@@ -409,8 +430,8 @@ pub struct FenceBody {
 pub struct CloseBody {
     /// The table.
     pub table: TableId,
-    /// The weakest use to exclude. Running uses must end, and new ones wait.
-    pub from: TableUse,
+    /// The wanted mode. Running uses that conflict with it must end, and new ones ask the system shard.
+    pub mode: TableLockMode,
     /// The schema change.
     pub txn: TxnId,
     /// The longest time until the response, in milliseconds.
@@ -522,6 +543,8 @@ pub enum ShardResponse {
     Fragment(Option<Box<FragmentPage>>),
     /// To `ClockHistory`.
     ClockHistory(ClockHistory),
+    /// To `LockTable`: the lock, and the first weak mode that a holder or waiter of the table still excludes.
+    TableLocked(LockToken, Option<TableLockMode>),
 }
 
 impl ShardResponse {

@@ -8,9 +8,10 @@ use super::error::TxnError;
 use super::reads::LockedTable;
 use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, Isolation, TxnOptions};
-use crate::replica::request::{Grant, RequestBody, ShardResponse, TableUse};
+use crate::replica::request::{Grant, RequestBody, ShardResponse};
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::key::{Key, Span};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::timestamp::Timestamp;
 
 impl Transaction {
@@ -44,7 +45,12 @@ impl Transaction {
         let (tables, old) = {
             let state = self.state.borrow();
             // The running statement may read these later. A fence protects those that it writes.
-            let used = self.table_uses().into_iter().filter(|(_, what)| *what == TableUse::Read);
+            let used = self
+                .table_uses()
+                .into_iter()
+                .filter(|(_, held)| held.iter().all(|mode| mode < TableLockMode::RowExclusive));
+            let unused = BTreeSet::from_iter(&state.locked_tables.unused);
+            let used = used.filter(|(table, _)| !unused.contains(table));
             let all = state.reads.tables().chain(used.map(|(table, ..)| table));
             let mut tables = BTreeSet::from_iter(all);
             tables.retain(|table| {

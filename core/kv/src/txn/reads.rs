@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::knob;
-use crate::replica::request::{LockToken, RefreshSpan, TableUse};
+use crate::replica::request::{LockToken, RefreshSpan};
 use shardforge_base::id::{ShardId, TableId};
 use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::timestamp::Timestamp;
 
 use super::types::ReadMark;
@@ -215,8 +216,10 @@ pub(super) struct LockedTables {
     /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
     pub(super) reads: Reads,
     pub(super) definitions: Option<Box<DefinitionLock>>,
-    /// The weakest use that each lock excludes, in the order of the locks. A later entry of a table is stronger.
-    pub(super) exclusions: Vec<(TableId, TableUse)>,
+    /// The tables that were locked for the first time after the transaction last looked for a newer catalog. No plan has used them.
+    pub(super) unused: Vec<TableId>,
+    /// The table lock that the transaction waits for.
+    pub(super) awaited: Option<(TableId, TableLockMode)>,
 }
 
 /// The lock that a transaction takes before its first schema change.
@@ -234,17 +237,6 @@ pub(super) struct DefinitionLock {
 impl LockedTables {
     pub(super) fn count(&self) -> usize {
         self.tables.len()
-    }
-
-    /// Records a lock that excludes `from` and stronger uses. Returns the weakest use that any lock of the table excludes.
-    pub(super) fn exclude(&mut self, table: TableId, from: TableUse) -> TableUse {
-        match self.exclusions.iter().rfind(|(locked, _)| *locked == table) {
-            Some(&(_, earlier)) if earlier <= from => earlier,
-            _ => {
-                self.exclusions.push((table, from));
-                from
-            }
-        }
     }
 
     /// Keeps the reads of the locked tables. Call it before the read set is cleared.

@@ -55,6 +55,10 @@ pub struct NewestView<'a> {
     txn: &'a Transaction,
     at: Timestamp,
     reads: Reads,
+    /// The catalog version of `at`.
+    earlier_version: u64,
+    /// The number of tables that were locked before.
+    locked_tables: usize,
     /// The version of the catalog at the new timestamp.
     pub catalog_version: u64,
 }
@@ -63,6 +67,8 @@ impl Drop for NewestView<'_> {
     fn drop(&mut self) {
         let mut state = self.txn.state.borrow_mut();
         state.at = self.at;
+        state.catalog_version = self.earlier_version;
+        state.locked_tables.tables.truncate(self.locked_tables);
         state.reads = std::mem::take(&mut self.reads);
     }
 }
@@ -81,7 +87,14 @@ impl Transaction {
         state.locked_floor = state.locked_floor.max(grant.first);
         let at = std::mem::replace(&mut state.at, grant.first);
         let reads = std::mem::take(&mut state.reads);
-        Ok(NewestView { txn: self, at, reads, catalog_version: grant.catalog_version })
+        Ok(NewestView {
+            txn: self,
+            at,
+            reads,
+            earlier_version: state.catalog_version,
+            locked_tables: state.locked_tables.count(),
+            catalog_version: grant.catalog_version,
+        })
     }
 
     /// Locks keys to which the transaction has added references. Returns whether each of them exists. At REPEATABLE READ a

@@ -269,34 +269,31 @@ impl Router {
         self.calls.nodes().len() <= 1
     }
 
-    /// Sends a request to each node that may run transactions. Repeats it until `judge` returns `true` for the node's
-    /// response.
-    pub(super) async fn ask_nodes<E>(
+    /// Sends a request to each node that may run transactions. Repeats it until the node answers, and passes the response to `take`.
+    pub(super) async fn ask_nodes(
         &self,
         body: impl Fn() -> RequestBody,
-        mut judge: impl AsyncFnMut(ShardResponse) -> Result<bool, E>,
-    ) -> Result<(), E> {
+        mut take: impl FnMut(ShardResponse),
+    ) {
         for node in self.calls.nodes() {
             // Skip a node that has stopped sending messages.
             while self.calls.nodes().contains(&node) {
                 let request = request_to(SYSTEM_SHARD, body());
                 let until = self.clock.now().mono + knob::attempt_timeout();
                 let call = self.calls.call(node, Rc::new(request));
-                let is_last = match self.clock.timeout_at(until, call).await.ok() {
-                    Some(Ok(response)) => judge(response).await?,
-                    None => false,
+                match self.clock.timeout_at(until, call).await.ok() {
+                    Some(Ok(response)) => {
+                        take(response);
+                        break;
+                    }
+                    None => {}
                     Some(Err(_)) => {
                         let pause = self.clock.now().mono + backoff(u32::MAX);
                         self.clock.sleep_until(pause).await;
-                        false
                     }
-                };
-                if is_last {
-                    break;
                 }
             }
         }
-        Ok(())
     }
 
     /// As [`Self::send`], without waiting. Returns `None` if the leader is on another node or would have to wait.

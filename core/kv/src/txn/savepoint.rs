@@ -31,8 +31,6 @@ struct Start {
     last_locks: LastLocks,
     /// The number of locked tables.
     locked_tables: usize,
-    /// The length of `LockedTables::exclusions`.
-    exclusions: usize,
     /// The length of [`Savepoints::replaced`].
     replaced: usize,
     /// The last batch of spilled writes that were made before the savepoint.
@@ -130,7 +128,6 @@ impl Transaction {
             lock_requests: savepoints.lock_requests,
             last_locks: savepoints.last_locks.clone(),
             locked_tables: locked_tables.count(),
-            exclusions: locked_tables.exclusions.len(),
             replaced: savepoints.replaced.len(),
             last_batch: spill.last,
             journal: journal.clone(),
@@ -180,6 +177,28 @@ impl Transaction {
         self.active()
     }
 
+    /// Releases the locks on rows of the catalog before the other locks since a savepoint. Returns `false` if one of them is older
+    /// than the savepoint, or if the system shard does not answer.
+    pub async fn release_descriptors(&self, savepoint: usize, keys: Vec<Key>) -> bool {
+        {
+            let State { savepoints, locked, .. } = &mut *self.state.borrow_mut();
+            let map = self.source.router.cache().map();
+            let last = savepoints.last_lock_before(savepoint + 1, SYSTEM_SHARD, &map);
+            let is_earlier = |key: &Key| {
+                locked.get(key).is_some_and(|lock| lock.token <= last)
+                    || savepoints.replaced.iter().any(|(replaced, _)| replaced == key)
+            };
+            if keys.iter().any(is_earlier) {
+                return false;
+            }
+            for key in &keys {
+                locked.remove(key);
+            }
+        }
+        let body = RequestBody::ReleaseDescriptors { txn: self.id, keys };
+        self.source.ask(SYSTEM_SHARD, body).await.is_ok()
+    }
+
     /// Releases the locks since a savepoint, so that transactions that wait for them continue. If a shard does not
     /// answer, its locks stay until the transaction ends.
     pub async fn release_locks(&self, savepoint: usize) {
@@ -199,7 +218,6 @@ impl Transaction {
             };
             // The tokens of a shard ascend. So a lock with a token above `last` was taken after the savepoint.
             locked_tables.truncate(start.locked_tables);
-            locked_tables.exclusions.truncate(start.exclusions);
             locked_tables.definitions.take_if(|lock| last(&SYSTEM_SHARD) < lock.token);
             locked.retain(|_, lock| lock.token <= last(&lock.shard));
             locked.extend(savepoints.replaced.drain(start.replaced..).rev());

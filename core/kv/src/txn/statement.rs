@@ -505,14 +505,27 @@ impl Transaction {
         let clock = self.source.router.clock().clone();
         let slices = Slices::new(wait, clock.now().mono);
         let mut reported = None;
+        let mut passes_fence = false;
         let _waiting = (lock != LockMode::None).then(|| self.begin_wait(shard));
 
         // Wait in slices. After each one, report the wait for deadlock detection across shards.
         let result = loop {
             let wait = slices.next(clock.now().mono, self.slice_max(shard, reported.is_some()));
             let deadline = self.source.deadline();
-            let sent = self.source.router.send(shard, body(wait), Repeat::Freely, deadline).await;
+            let mut request = body(wait);
+            if self.options.autocommit && lock != LockMode::None {
+                self.register_brief_write(&mut request);
+            }
+            if passes_fence && let Some(index_ref) = request.locked_index() {
+                index_ref.version = u32::MAX;
+            }
+            let sent = self.source.router.send(shard, request, Repeat::Freely, deadline).await;
             match sent {
+                Err(SendError::Refused(ReplicaError::WrongSchema))
+                    if !passes_fence && self.only_locks_rows(body(Wait::No)) =>
+                {
+                    passes_fence = true;
+                }
                 Ok(response) => break Ok(response),
                 Err(SendError::Refused(ReplicaError::StillWaiting)) => {
                     if shard != SYSTEM_SHARD {

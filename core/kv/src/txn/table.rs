@@ -1,7 +1,8 @@
-//! Table locks: a schema change gets exclusive use of a table.
+//! Table locks in PostgreSQL's eight modes, and the locks of other objects of the catalog.
 //!
-//! It takes three steps. First the schema change locks the table in the system shard, where other schema changes of
-//! the table wait. Then it asks every node to close the table, and waits for the transactions that use it. At last it
+//! A weak mode is recorded only at the node, unless the table is closed there (`uses`). All other locks are granted by the system
+//! shard (`replica::lock`). A mode that conflicts with weak ones takes three steps. First the transaction joins the table's queue.
+//! Then it asks every node to close the table, and waits for the holders there. At last it gets the lock. A schema change then
 //! places a fence at the table's shards. The fence refuses writes of transactions that still use the old descriptor.
 //!
 //! # Invariants
@@ -9,29 +10,33 @@
 //! * A table lock can be lost: with the leader of the system shard, or at a node that restarts or does not answer. So the commit
 //!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
 use super::error::TxnError;
 use super::reads::{DefinitionLock, LockedTable, LockedTables, Reads};
+use super::router::{Repeat, SendError};
 use super::source::TxnSource;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{Isolation, LockWait};
 use super::waits::Slices;
 use crate::knob;
+use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     CloseBody, FenceBody, GetBody, Grant, LockMode, LockToken, RefreshSpan, RequestBody,
-    ShardResponse, TableUse, Wait,
+    ShardResponse, TableLockBody, Wait,
 };
 use shardforge_base::border::critical;
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
-use shardforge_base::time::Mono;
+use shardforge_base::table_lock::{TableLockMode, TableLockModes};
 use shardforge_base::timestamp::Timestamp;
 
-/// Table locks are locks of keys in the system shard. No table has these keys.
+/// The locks of objects are locks of keys in the system shard. No table has these keys.
 const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, index: IndexId(0) };
 
 /// No object has this OID. All schema changes share its lock.
@@ -39,27 +44,23 @@ const NO_OBJECT: u32 = 0;
 
 pub(super) const CATALOG_CHANGED: &str = "the catalog changed after locks were lost";
 
-fn table_lock_key(table: TableId) -> Key {
-    [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
-}
-
 /// Returns the key that is locked for an object of the catalog.
 fn object_lock_key(oid: u32) -> Key {
     [&[0; 7][..], &[1], &oid.to_be_bytes()].concat().into()
 }
 
 impl TxnSource {
-    /// Whether a transaction has closed a table for this use.
-    pub fn has_closed(&self, table: TableId, what: TableUse) -> bool {
-        self.uses.is_closed(TxnId::default(), table, what)
+    /// Whether a transaction may hold or await a lock that conflicts with a weak mode.
+    pub fn has_closed(&self, table: TableId, mode: TableLockMode) -> bool {
+        self.uses.is_closed(TxnId::default(), table, mode)
     }
 }
 
 impl Transaction {
-    /// Records that the transaction uses a table until it ends. Returns `false` if a schema change has closed the
-    /// table; call [`Self::await_table`] then.
-    pub fn use_table(&self, table: TableId, what: TableUse) -> bool {
-        critical(|| self.source.uses.enter(self.id, table, what))
+    /// Locks a table in a weak mode until the transaction ends. Returns `false` if the table is closed; call
+    /// [`Self::await_table`] then.
+    pub fn use_table(&self, table: TableId, mode: TableLockMode) -> bool {
+        critical(|| self.source.uses.enter(self.id, table, mode))
     }
 
     /// Records that a table was created after the snapshot, so that commands find only the transaction's own rows in it.
@@ -74,53 +75,68 @@ impl Transaction {
         keeps_snapshot
     }
 
-    /// Returns the tables that the transaction uses, and those that it has closed to others. The last value is `true`
-    /// for the closed ones.
-    pub fn used_tables(&self) -> Vec<(TableId, TableUse, bool)> {
-        self.source.uses.of(self.id)
-    }
-
-    /// As [`Self::used_tables`], without the search for closed ones.
-    pub fn table_uses(&self) -> Vec<(TableId, TableUse)> {
+    /// Returns the tables that the transaction has locked, in ascending order.
+    pub fn table_uses(&self) -> Vec<(TableId, TableLockModes)> {
         self.source.uses.entered(self.id)
     }
 
-    /// Ends all uses of tables but the `earlier` ones, which the transaction had at a savepoint.
-    pub fn restore_table_uses(&self, earlier: &[(TableId, TableUse)]) {
+    /// Returns the modes in which the transaction has locked a table.
+    pub fn table_modes(&self, table: TableId) -> TableLockModes {
+        self.source.uses.held(self.id, table)
+    }
+
+    /// Whether a request is for a table that the transaction has locked with ROW SHARE, and not for writes. Such a request may pass a
+    /// fence, because the schema changes that run beside that mode keep all rows in their places.
+    pub(super) fn only_locks_rows(&self, mut body: RequestBody) -> bool {
+        let held = body.locked_index().map(|index_ref| self.table_modes(index_ref.table));
+        held.and_then(|held| held.iter().last()) == Some(TableLockMode::RowShare)
+    }
+
+    /// Locks the table of a single statement that has not registered it, because the statement may now wait for a row. If the table is
+    /// closed, the commit finds that.
+    pub(super) fn register_brief_write(&self, body: &mut RequestBody) {
+        if let Some(index_ref) = body
+            .locked_index()
+            .filter(|index_ref| !index_ref.is_system() && index_ref.table != TABLE_LOCKS.table)
+            && self.table_modes(index_ref.table) == TableLockModes::default()
+        {
+            self.use_table(index_ref.table, TableLockMode::RowExclusive);
+        }
+    }
+
+    /// Returns the table lock that the transaction waits for.
+    pub fn awaited_table(&self) -> Option<(TableId, TableLockMode)> {
+        self.state.borrow().locked_tables.awaited
+    }
+
+    /// Ends all locks of tables at this node but the `earlier` ones, which the transaction had at a savepoint.
+    pub fn restore_table_uses(&self, earlier: &[(TableId, TableLockModes)]) {
         self.source.uses.restore(self.id, earlier);
     }
 
-    /// Whether another transaction has closed a table for this use.
-    pub fn is_closed(&self, table: TableId, what: TableUse) -> bool {
-        self.source.uses.is_closed(self.id, table, what)
+    /// Whether [`Self::use_table`] would return `false`.
+    pub fn is_closed(&self, table: TableId, mode: TableLockMode) -> bool {
+        self.source.uses.is_closed(self.id, table, mode)
     }
 
-    /// Waits for the end of a schema change, and returns whether it was still running. The timestamp stays.
-    ///
-    /// # Errors
-    ///
-    /// [`TxnError`] if the wait is over first.
-    pub async fn await_opening(&self, table: TableId, wait: LockWait) -> Result<bool, TxnError> {
-        let has_waited =
-            match self.queue_for(table_lock_key(table), LockMode::Shared, LockWait::No).await {
-                Err(TxnError::LockTimeout) => self
-                    .queue_for(table_lock_key(table), LockMode::Shared, wait)
-                    .await
-                    .map(|()| true)?,
-                other => other.map(|()| false)?,
-            };
-        critical(|| self.source.uses.open(table));
-        Ok(has_waited)
-    }
-
-    /// Waits for the end of a schema change and moves the transaction to a new timestamp. A table remains closed until
+    /// Locks a table in a weak mode at the system shard, and moves the transaction to a new timestamp. A table remains closed until
     /// its next use, so the change may have ended before the snapshot. The snapshot is kept then.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
-    pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
-        let has_waited = self.await_opening(table, wait).await?;
+    pub async fn await_table(
+        &self,
+        table: TableId,
+        mode: TableLockMode,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        let has_waited = match self.take_table_lock(table, mode, LockWait::No).await {
+            Err(TxnError::LockTimeout) => {
+                self.take_table_lock(table, mode, wait).await.map(|()| true)?
+            }
+            other => other.map(|()| false)?,
+        };
         if self.state.borrow().late_tables.contains(&table) {
             return Ok(());
         }
@@ -139,6 +155,16 @@ impl Transaction {
         self.advance(self.read_timestamp()).await.map(|_| ())
     }
 
+    /// Gives the transaction a new snapshot. Call it only if no rows of the old one were read.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unavailable`] if the oracle does not answer.
+    pub async fn renew_snapshot(&self) -> Result<(), TxnError> {
+        self.begin_at(self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?);
+        Ok(())
+    }
+
     /// As [`Self::renew_timestamp`], but only if the catalog has changed.
     ///
     /// # Errors
@@ -147,40 +173,28 @@ impl Transaction {
     pub async fn follow_catalog(&self) -> Result<(), TxnError> {
         let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
         if now.catalog_version == self.catalog_version() {
+            self.state.borrow_mut().locked_tables.unused.clear();
             Ok(())
         } else {
             self.renew_timestamp().await
         }
     }
 
-    /// Locks a table until the transaction ends, against other schema changes and against transactions whose use is
-    /// `from` or stronger. Moves the transaction to a new timestamp.
+    /// Locks tables in the given order until the transaction ends, in a mode that excludes writers. Then moves the transaction
+    /// to a new timestamp.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
-    pub async fn lock_table(
-        &self,
-        table: TableId,
-        from: TableUse,
-        wait: LockWait,
-    ) -> Result<(), TxnError> {
-        self.lock_tables(&[table], from, wait).await
-    }
-
-    /// As [`Self::lock_table`], in the given order. It checks the earlier reads only once.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::lock_table`].
     pub async fn lock_tables(
         &self,
         all: &[TableId],
-        from: TableUse,
+        mode: TableLockMode,
         wait: LockWait,
     ) -> Result<(), TxnError> {
         for table in all {
-            self.exclude_users(*table, from, wait).await?;
+            self.take_table_lock(*table, mode, wait).await?;
+            self.await_prepared(*table, wait).await?;
         }
         self.advance(self.read_timestamp()).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
@@ -192,28 +206,61 @@ impl Transaction {
         Ok(())
     }
 
-    /// As [`Self::lock_table`], for a transaction that does not read the table afterwards. Its timestamp stays.
+    /// Locks a table, a view or a sequence at the system shard until the transaction ends. The timestamp stays.
     ///
     /// # Errors
     ///
-    /// [`TxnError`] if the wait is over first.
-    pub async fn exclude_users(
+    /// [`TxnError`] if the wait is over first, or in a deadlock.
+    pub async fn take_table_lock(
         &self,
         table: TableId,
-        from: TableUse,
+        mode: TableLockMode,
         wait: LockWait,
     ) -> Result<(), TxnError> {
-        let clock = self.source.router.clock();
-        let until = match wait {
-            LockWait::Timeout(patience) => clock.now().mono + patience,
-            LockWait::Forever => Mono::MAX,
-            LockWait::No => clock.now().mono,
-        };
-        self.queue_for(table_lock_key(table), LockMode::Exclusive, wait).await?;
-        // A node keeps one lock of a table, so it gets the strongest one that the transaction holds.
-        let from = self.state.borrow_mut().locked_tables.exclude(table, from);
-        self.await_users(table, from, until).await?;
-        self.await_prepared(table, wait).await
+        self.timestamp().await?;
+        self.may_lock_in(SYSTEM_SHARD);
+        let source = &self.source;
+        let now = || source.router.clock().now().mono;
+        let slices = Slices::new(wait, now());
+        let _waiting = self.begin_table_wait(table, mode);
+        let held = self.table_modes(table);
+        let mut users = None;
+        let mut is_over = false;
+        loop {
+            let wait = if is_over { Wait::No } else { slices.next(now(), knob::lock_slice()) };
+            let body =
+                TableLockBody { txn: self.as_ref(), table, mode, held, users: users.clone(), wait };
+            let body = RequestBody::LockTable(Box::new(body));
+            let closings = source.uses.closings();
+            match source.router.send(SYSTEM_SHARD, body, Repeat::Freely, source.deadline()).await {
+                Ok(ShardResponse::TableLocked(token, from)) => {
+                    let state = &mut *self.state.borrow_mut();
+                    state.savepoints.note_token(SYSTEM_SHARD, token);
+                    if held == TableLockModes::default() {
+                        state.locked_tables.unused.push(table);
+                    }
+                    critical(|| {
+                        source.uses.add(self.id, table, mode);
+                        source.uses.open(table, from, closings);
+                    });
+                    return Ok(());
+                }
+                // The first round closes all nodes and waits at none, so that a deadlock is found at once.
+                Ok(ShardResponse::Done) => {
+                    let slice = slices.next(now(), knob::deadlock_report_every());
+                    let patience = if users.is_some() { slice } else { Wait::No };
+                    users = Some(self.close_table(table, mode, patience).await);
+                    is_over = matches!(slices.next(now(), Duration::ZERO), Wait::Last { .. });
+                }
+                Ok(other) => return Err(unexpected(&other)),
+                Err(SendError::Refused(ReplicaError::StillWaiting)) => {}
+                Err(SendError::Refused(error)) => return Err(TxnError::from_refusal(error)),
+                Err(SendError::Unavailable | SendError::Lost) => {
+                    let what = format!("{SYSTEM_SHARD} has no leader that answers");
+                    return Err(TxnError::Unavailable(what));
+                }
+            }
+        }
     }
 
     /// Locks an OID until the transaction ends. From the weakest to the strongest, the modes name, read, change and drop its object.
@@ -338,18 +385,22 @@ impl Transaction {
     pub(super) fn check_brief_writes(&self) -> Result<(), TxnError> {
         let uses = &self.source.uses;
         let is_late = self.options.autocommit
-            && uses.may_exclude(self.id)
+            && uses.may_exclude()
             && self
                 .state
                 .borrow()
                 .buffer
                 .tables()
-                .any(|table| self.is_closed(table, TableUse::Write));
+                .any(|table| self.is_closed(table, TableLockMode::RowExclusive));
         if is_late { Err(TxnError::WrongSchema) } else { Ok(()) }
     }
 
     /// Waits for the transactions of PREPARE TRANSACTION that use a table. No node reports them as users.
-    async fn await_prepared(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first.
+    pub async fn await_prepared(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
         let clock = self.source.router.clock();
         let slices = Slices::new(wait, clock.now().mono);
         let shards = self
@@ -374,12 +425,7 @@ impl Transaction {
     }
 
     /// Locks the end of a database's change log. It only orders readers and commits, so it continues without the lock after a failure.
-    pub(super) async fn lock_change_log(
-        &self,
-        database: u32,
-        mode: LockMode,
-        wait: std::time::Duration,
-    ) {
+    pub(super) async fn lock_change_log(&self, database: u32, mode: LockMode, wait: Duration) {
         let key = [&[0; 7][..], &[2], &database.to_be_bytes()].concat().into();
         let _ = self.lock_at(self.read_timestamp(), key, mode, LockWait::Timeout(wait)).await;
     }
@@ -425,36 +471,23 @@ impl Transaction {
         }
     }
 
-    /// Closes a table on all nodes and waits for the transactions that use it.
-    /// `from` is the weakest use that is excluded. Fails with `LockTimeout` if users remain at `until`.
-    async fn await_users(
-        &self,
-        table: TableId,
-        from: TableUse,
-        until: Mono,
-    ) -> Result<(), TxnError> {
-        let router = &self.source.router;
-        let left = || until.since(router.clock().now().mono);
+    /// Closes a table on all nodes, and returns the holders that conflict with a mode. It waits only at the first node that has one.
+    async fn close_table(&self, table: TableId, mode: TableLockMode, wait: Wait) -> Vec<TxnId> {
+        let slice_ms = Cell::new(Wait::slice_ms(wait.duration()));
         let txn = self.id;
-        let mut named = false;
-        let close = || {
-            let slice_ms = Wait::slice_ms(knob::lock_slice().min(left()));
-            RequestBody::CloseTable(CloseBody { table, from, txn, slice_ms })
-        };
-        let judge = async |response: ShardResponse| {
-            let ShardResponse::Users(users) = response else { return Ok::<_, TxnError>(true) };
-            if users.is_empty() {
-                return Ok(true);
+        let mut all = Vec::new();
+        let close =
+            || RequestBody::CloseTable(CloseBody { table, mode, txn, slice_ms: slice_ms.get() });
+        let collect = |response| {
+            if let ShardResponse::Users(users) = response {
+                all.extend(users);
             }
-            if left().is_zero() {
-                return Err(TxnError::LockTimeout);
+            if !all.is_empty() {
+                slice_ms.set(0);
             }
-            named = true;
-            self.name_blockers(users).await.map(|()| false)
         };
-        router.ask_nodes(close, judge).await?;
-        // An empty list withdraws the report of the wait.
-        if named { self.name_blockers(Vec::new()).await } else { Ok(()) }
+        self.source.router.ask_nodes(close, collect).await;
+        all
     }
 
     /// Reports to the system shard which transactions this one waits for. Its deadlock detection needs this, because

@@ -408,6 +408,7 @@ impl Transaction {
         state.at = grant.first;
         state.catalog_version = grant.catalog_version;
         state.late_tables.clear();
+        state.locked_tables.unused.clear();
         Ok(grant.first)
     }
 

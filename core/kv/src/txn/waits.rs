@@ -19,7 +19,8 @@ use crate::knob;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, ShardWrite, Wait};
 use shardforge_base::error::SqlError;
-use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
@@ -69,6 +70,15 @@ impl Drop for LockWaiting<'_> {
     }
 }
 
+/// Marks a transaction as waiting for a table lock until the value is dropped.
+pub(super) struct TableWaiting<'a>(LockWaiting<'a>);
+
+impl Drop for TableWaiting<'_> {
+    fn drop(&mut self) {
+        self.0.0.state.borrow_mut().locked_tables.awaited = None;
+    }
+}
+
 /// Counts a wait among the reported ones of its cell until the value is dropped.
 pub(super) struct ReportedWait<'a>(&'a Cell<u32>);
 
@@ -90,6 +100,12 @@ impl Transaction {
     pub(super) fn begin_wait(&self, shard: ShardId) -> LockWaiting<'_> {
         self.waits_since.set(Some((self.source.router.clock().now().wall, shard)));
         LockWaiting(self)
+    }
+
+    /// Marks the transaction as waiting for a table lock.
+    pub(super) fn begin_table_wait(&self, table: TableId, mode: TableLockMode) -> TableWaiting<'_> {
+        self.state.borrow_mut().locked_tables.awaited = Some((table, mode));
+        TableWaiting(self.begin_wait(SYSTEM_SHARD))
     }
 
     /// Returns the longest time that one request waits for a lock of a shard. Each report costs three requests, so hundreds of

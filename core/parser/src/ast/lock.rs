@@ -1,6 +1,7 @@
 //! `LOCK TABLE`
 
 use super::ObjectName;
+pub use shardforge_base::table_lock::TableLockMode;
 
 /// `LOCK [TABLE] [ONLY] tables [IN mode MODE] [NOWAIT]`
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -20,25 +21,4 @@ pub struct LockTarget {
     pub name: ObjectName,
     /// `ONLY`
     pub only: bool,
-}
-
-/// The mode of a table lock, from the weakest to the strongest.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum TableLockMode {
-    /// `ACCESS SHARE`, as taken by SELECT.
-    AccessShare,
-    /// `ROW SHARE`, as taken by SELECT FOR UPDATE.
-    RowShare,
-    /// `ROW EXCLUSIVE`, as taken by INSERT, UPDATE and DELETE.
-    RowExclusive,
-    /// `SHARE UPDATE EXCLUSIVE`
-    ShareUpdateExclusive,
-    /// `SHARE`
-    Share,
-    /// `SHARE ROW EXCLUSIVE`
-    ShareRowExclusive,
-    /// `EXCLUSIVE`
-    Exclusive,
-    /// `ACCESS EXCLUSIVE`, the default.
-    AccessExclusive,
 }

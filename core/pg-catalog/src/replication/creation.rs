@@ -8,9 +8,10 @@ use std::rc::Rc;
 use super::slots::{self, ReplicationSlot, ReplicationSlots, SlotHold, SlotPhase};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
-use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::LockWait;
@@ -138,7 +139,11 @@ fn check(context: &ExecContext, name: &str, plugin: &str) -> Result<(), SqlError
         Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).hint("Use pgoutput."))
     } else if open.txn.has_writes()
         || open.txn.may_lock_objects()
-        || open.txn.table_uses().iter().any(|table_use| table_use.1 == TableUse::Write)
+        || open
+            .txn
+            .table_uses()
+            .iter()
+            .any(|table_use| table_use.1.contains(TableLockMode::RowExclusive))
     {
         // The slot would wait for this transaction.
         Err(SqlError::new(
@@ -217,7 +222,7 @@ async fn exclude_earlier_writers(
 ) -> Result<(), SqlError> {
     let catalog = services.catalog.of(txn).await?;
     let Some(table) = catalog.table_by_oid(oid) else { return Ok(()) };
-    txn.lock_table(table.id, TableUse::Write, wait).await?;
+    txn.lock_tables(&[table.id], TableLockMode::ShareRowExclusive, wait).await?;
     let Some(locked) = rows::lock::<TableDescriptor>(txn, table.key(), wait).await? else {
         return Ok(());
     };

@@ -74,6 +74,9 @@ pub struct IndexOptions {
     /// Set while the index is invalid. Queries and constraints do not rely on it then.
     #[serde(default, skip_serializing_if = "is_default")]
     pub build: Option<IndexBuild>,
+    /// Whether it was built after the snapshot of the transaction. Writes maintain it, and scans do not use it. Not stored.
+    #[serde(skip)]
+    pub is_late: bool,
     /// Set by the binder.
     #[serde(skip)]
     pub bound: BoundIndexCell,
@@ -195,6 +198,7 @@ impl IndexOptions {
             && self.predicate.is_none()
             && self.has_entries()
             && self.build.is_none()
+            && !self.is_late
     }
 
     /// Returns the kind of terms for the key at a position, which has this type.

@@ -23,6 +23,7 @@ use super::standard_domains::is_standard_domain;
 use super::text_search::{ConfigurationDescriptor, DictionaryDescriptor};
 use super::update::CatalogRows;
 use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
 use shardforge_value::types::DataType;
@@ -108,6 +109,21 @@ impl Relation {
         }
     }
 
+    /// Returns the ids under which transactions lock it. That of a table is the id of its rows, and other relations use their OIDs.
+    /// A materialized view has both, because REFRESH CONCURRENTLY gives it new storage while readers keep their locks.
+    pub fn lock_ids(&self) -> impl Iterator<Item = TableId> + use<> {
+        let by_oid = Some(TableId(self.oid()));
+        let ids = match self {
+            Self::Table(table) => [
+                by_oid.filter(|id| table.materialized.is_some() && *id != table.id),
+                Some(table.id),
+            ],
+            Self::Sequence(_) | Self::View(_) => [by_oid, None],
+            Self::Index(..) => [None, None],
+        };
+        ids.into_iter().flatten()
+    }
+
     /// Returns the descriptor if the relation is an index.
     pub fn index(&self) -> Option<&IndexDescriptor> {
         match self {
@@ -171,7 +187,9 @@ pub struct Catalog {
     pub(super) present: Option<Rc<Self>>,
     /// For AS OF SYSTEM TIME: this catalog without `present`. It must permit an access too.
     pub(super) then: Option<Rc<Self>>,
-    /// The tables that have the columns of `present`, by their OIDs.
+    /// The catalog of the snapshot, if this one is a copy of `present`.
+    pub(super) snapshot: Option<Rc<Self>>,
+    /// The tables that need other descriptors for the rows of `snapshot`, by their OIDs.
     pub(super) altered: Option<Rc<BTreeMap<u32, Relation>>>,
 }
 

@@ -138,13 +138,17 @@ impl<'a> IndexConditions<'a> {
             return Some(conditions);
         }
 
-        // An index that is being built, is outdated or has a stale collation cannot be used.
+        // An index that is being built, is newer than the snapshot, is outdated or has a stale collation cannot be used.
         let (keys, predicate) = &index
             .options
             .bound
             .0
             .get()
-            .filter(|_| index.options.build.is_none() && !index.options.collation.is_stale())?
+            .filter(|_| {
+                index.options.build.is_none()
+                    && !index.options.is_late
+                    && !index.options.collation.is_stale()
+            })?
             .normalized;
 
         // The conditions must imply the predicate of a partial index. Note those that it implies in turn.

@@ -329,11 +329,16 @@ impl CallFrame {
                 }
                 // Plan the statement. Start again after taking a new snapshot, or after waiting for a schema change.
                 let facts = PlanFacts::of(&context).await?;
-                let planned = plan(&facts)?;
-                if !planned.tables.is_empty() && std::mem::take(&mut is_stale) {
+                let planned = plan(&facts);
+                // An error may be about a table that is newer than the lease of the catalog.
+                let needs_snapshot = planned.as_ref().map_or(true, |planned| {
+                    !planned.tables.is_empty() || planned.reads_system_view
+                });
+                if needs_snapshot && std::mem::take(&mut is_stale) {
                     Box::pin(open.begin_statement(&context.services)).await?;
                     continue;
                 }
+                let planned = planned?;
                 if !planned.tables.is_empty() {
                     context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }

@@ -12,8 +12,9 @@ use shardforge_base::auth::origin::TlsCipher;
 use shardforge_base::error::WaitCycle;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
+use shardforge_base::table_lock::{TableLockMode, TableLockModes};
 use shardforge_base::time::Wall;
-use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::advisory::AdvisoryLocks;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::catalog::system_table::SystemTable;
@@ -141,9 +142,10 @@ pub struct SessionView {
 pub struct OpenView {
     pub number: u64,
     pub began: Wall,
-    /// The tables that it uses, and those that it has closed to others (`true`). The system table of descriptors is
-    /// among them if it may still write with those of its snapshot.
-    pub tables: Vec<(TableId, TableUse, bool)>,
+    /// The tables that it has locked. The system table of descriptors is among them if it may still write with those of its snapshot.
+    pub tables: Vec<(TableId, TableLockModes)>,
+    /// The table lock that it waits for.
+    pub awaited_table: Option<(TableId, TableLockMode)>,
     pub waits_since: Option<Wall>,
     /// Its id, and the shard that has its blockers. Other nodes derive both with [`SessionView::received_from`].
     #[serde(skip)]
@@ -158,12 +160,13 @@ impl SessionView {
                 && open.has_begun()
                 && !open.is_autocommit()
                 && !open.read_only.get();
-            keeps.then(|| (SystemTable::Tables.index_ref().table, TableUse::Read, false))
+            keeps.then(|| (SystemTable::Tables.index_ref().table, TableLockModes::default()))
         };
         let open = activity.transaction().map(|open| OpenView {
             number: open.txn.id().number,
             began: open.began,
-            tables: open.txn.used_tables().into_iter().chain(descriptors(&open)).collect(),
+            tables: open.txn.table_uses().into_iter().chain(descriptors(&open)).collect(),
+            awaited_table: open.txn.awaited_table(),
             waits_since: open
                 .txn
                 .awaited_lock()

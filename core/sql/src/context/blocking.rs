@@ -1,12 +1,13 @@
 //! Finds the sessions that block a session, for `pg_blocking_pids` and `pg_locks`.
 //!
-//! The views of the sessions contain their advisory locks and their tables. Only a shard has the holders of its locks.
+//! The views of the sessions contain their advisory locks. Only a shard has the holders of its locks.
 
 use super::activity::{OpenView, SessionView};
 use super::execution::ExecContext;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
-use shardforge_kv::replica::request::{RequestBody, ShardResponse, TableUse};
+use shardforge_base::table_lock::TableLockMode;
+use shardforge_kv::replica::request::{RequestBody, ShardResponse};
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_value::datum::Datum;
@@ -16,10 +17,10 @@ impl OpenView {
     /// Whether a phase of an index build has to wait for this transaction, if the transaction is older.
     pub fn delays_build(&self, table: TableId, phase: BuildPhase) -> bool {
         let descriptors = SystemTable::Tables.index_ref().table;
-        self.tables.iter().any(|(used_table, what, _)| {
+        self.tables.iter().any(|(used_table, held)| {
             *used_table == descriptors
                 || *used_table == table
-                    && (*what == TableUse::Write || phase == BuildPhase::Replaced)
+                    && (held.excludes(TableLockMode::Share) || phase == BuildPhase::Replaced)
         })
     }
 }
@@ -44,27 +45,14 @@ async fn builds_of(
 }
 
 impl SessionView {
-    fn tables(&self) -> &[(TableId, TableUse, bool)] {
-        self.open.as_ref().map_or(&[][..], |open| &open.tables)
-    }
-
-    /// Whether this session, which has closed a table for uses from `from` on, still waits for another one.
-    pub fn awaits_user(&self, table: TableId, from: TableUse, other: &Self) -> bool {
-        self.state == "active"
-            && self.process != other.process
-            && other.tables().iter().any(|(used, what, _)| *used == table && from <= *what)
-    }
-
-    /// Whether it waits for an advisory lock or a table of another session.
+    /// Whether it waits for an advisory lock of another session.
     fn awaits(&self, other: &Self) -> bool {
-        let mut closed = self.tables().iter().filter(|(.., is_closed)| *is_closed);
         let wanted = self.advisory.last().filter(|(.., is_granted)| !is_granted);
-        closed.any(|(table, from, _)| self.awaits_user(*table, *from, other))
-            || wanted.is_some_and(|(key, mode, _)| {
-                other.advisory.iter().any(|(held_key, held, is_granted)| {
-                    *is_granted && held_key == key && !held.is_compatible(*mode)
-                })
+        wanted.is_some_and(|(key, mode, _)| {
+            other.advisory.iter().any(|(held_key, held, is_granted)| {
+                *is_granted && held_key == key && !held.is_compatible(*mode)
             })
+        })
     }
 }
 
@@ -100,7 +88,9 @@ pub async fn blockers<'a>(
             found.push(other);
         }
         context
-            .tick(1 + other.advisory.len() + session.tables().len() * other.tables().len())
+            .tick(
+                1 + other.advisory.len() + other.open.as_ref().map_or(0, |open| open.tables.len()),
+            )
             .await;
     }
     found

@@ -9,8 +9,8 @@ use crate::store::table_access::VERSION_BYTES;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::{Datum, Row};
@@ -37,7 +37,7 @@ impl CursorTracking {
     /// Begins to record the changes of the tables whose ids are among the columns of a plan.
     pub fn begin(
         fields: &[Field],
-        used: &[(TableId, TableUse)],
+        used: &[(TableId, TableLockMode)],
         context: &ExecContext,
     ) -> Result<Self, SqlError> {
         let catalog = context.catalog()?;

@@ -7,6 +7,8 @@ use super::execution::ExecContext;
 use super::temporary::is_temporary;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::TableId;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_planner::catalog::authorize::{Operation, Requirement};
 use shardforge_planner::catalog::descriptor::SequenceDescriptor;
 use shardforge_planner::catalog::snapshot::Relation;
@@ -49,8 +51,17 @@ pub async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) 
         Ok::<_, SqlError>(sequence)
     };
     match call {
-        SequenceCall::Nextval => next_value(context, &named()?).await,
-        SequenceCall::Setval => Box::pin(set_value(context, &named()?, args)).await,
+        SequenceCall::Nextval | SequenceCall::Setval => {
+            let mut sequence = named()?;
+            if !context.open.use_sequence(sequence.oid) {
+                Box::pin(await_change(context, sequence.oid)).await?;
+                sequence = named()?;
+            }
+            match call {
+                SequenceCall::Nextval => next_value(context, &sequence).await,
+                _ => Box::pin(set_value(context, &sequence, args)).await, // setval
+            }
+        }
         SequenceCall::LastUsed | SequenceCall::State => {
             Box::pin(state(context, call, &named()?)).await
         }
@@ -67,6 +78,17 @@ pub async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) 
             authorize(context, call, sequence).map(|()| Datum::Int8(value))
         }
     }
+}
+
+/// Waits for a transaction that changes a sequence, and reads the new catalog.
+async fn await_change(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    context.begin_wait().await;
+    context
+        .open
+        .txn
+        .take_table_lock(TableId(oid), TableLockMode::RowExclusive, context.facts.wait)
+        .await?;
+    context.open.renew_within_statement(&context.services).await
 }
 
 async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) -> Outcome {

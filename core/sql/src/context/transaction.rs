@@ -37,6 +37,7 @@ use authority::HeldAuthority;
 pub use savepoint::InnerSavepoint;
 use savepoint::SavedState;
 use smallvec::SmallVec;
+use tables::SnapshotUse;
 
 /// An open transaction. The session shares it with the running statement.
 pub struct OpenTransaction {
@@ -65,6 +66,7 @@ pub struct OpenTransaction {
     catalog_is_own: Cell<bool>,
     authority: HeldAuthority,
     statements: Cell<u64>,
+    snapshot_use: Cell<SnapshotUse>,
     changed_catalog: Cell<bool>,
     /// Tables whose storage this transaction has created, and whether their rows are written as a bulk load.
     new_tables: RefCell<BTreeMap<TableId, bool>>,
@@ -142,6 +144,7 @@ impl OpenTransaction {
             catalog_is_own: Cell::new(false),
             authority,
             statements: Cell::new(0),
+            snapshot_use: Cell::default(),
             changed_catalog: Cell::new(false),
             new_tables: RefCell::default(),
             changed_rows: RefCell::default(),
@@ -175,6 +178,8 @@ impl OpenTransaction {
         let moves = !self.has_begun() || self.isolation == Isolation::ReadCommitted;
         if moves {
             self.txn.begin_statement().await?;
+        } else if self.snapshot_use.get() == SnapshotUse::AfterLock && !self.txn.has_writes() {
+            Box::pin(self.txn.renew_snapshot()).await?;
         }
         self.renew_catalog(services).await?;
         if !moves || self.txn.is_stale() {
@@ -190,6 +195,7 @@ impl OpenTransaction {
         let moves = self.isolation == Isolation::ReadCommitted;
         if !self.has_begun()
             || self.has_own_catalog()
+            || self.snapshot_use.get() == SnapshotUse::AfterLock
             || if moves {
                 self.txn.try_begin_statement().is_none()
             } else {
@@ -230,7 +236,7 @@ impl OpenTransaction {
             false => Some(self.with_authority(services.catalog.of(&self.txn).await?).await?),
         };
         if let Some(old) = self.catalog.replace(renewed) {
-            self.outdated.replace(self.catalog_is_own.get().then_some(old));
+            self.outdated.replace(self.catalog_is_own.get().then(|| old.of_snapshot()));
         }
         Ok(())
     }
@@ -268,7 +274,7 @@ impl OpenTransaction {
 
     fn outdate_catalog(&self) {
         if let Some(catalog) = self.catalog.take() {
-            self.outdated.replace(Some(catalog));
+            self.outdated.replace(Some(catalog.of_snapshot()));
         }
     }
 

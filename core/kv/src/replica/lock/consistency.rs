@@ -1,5 +1,6 @@
 //! The invariants of a lock table, for the simulator's checks.
 
+use super::tables::table_of;
 use super::{Entry, LockTable};
 use crate::replica::request::LockMode;
 
@@ -25,7 +26,9 @@ impl LockTable {
             waiters += entry.waiters.len();
             let is_listed =
                 entry.waiters.iter().all(|waiter| self.waiting.get(&waiter.txn.id) == Some(key));
-            let problem = entry.problem().or((!is_listed).then_some("an unlisted waiter"));
+            let problem =
+                table_of(key).map_or_else(|| entry.problem(), |table| self.table_problem(table));
+            let problem = problem.or((!is_listed).then_some("an unlisted waiter"));
             if let Some(problem) = problem {
                 return Some(format!("the lock of {key} has {problem}: {:?}", entry.holders));
             }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GetBody, StoredVersion};
+use super::{GetBody, StoredVersion, TxnRef};
+use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::key::Key;
+use shardforge_base::table_lock::{TableLockMode, TableLockModes};
 use shardforge_base::timestamp::Timestamp;
 
 /// The lock that a read takes on the rows it finds.
@@ -51,13 +53,21 @@ impl LockMode {
     }
 }
 
-/// How a transaction uses a table. A writer may also read.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
-pub enum TableUse {
-    /// Reads only.
-    Read,
-    /// Writes.
-    Write,
+/// A request for a table lock.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TableLockBody {
+    /// The transaction.
+    pub txn: TxnRef,
+    /// The table.
+    pub table: TableId,
+    /// The wanted mode.
+    pub mode: TableLockMode,
+    /// The modes that the transaction has. It goes before the waiters that they exclude.
+    pub held: TableLockModes,
+    /// The conflicting holders that the nodes have reported. `None` if they were not asked.
+    pub users: Option<Vec<TxnId>>,
+    /// How long to wait.
+    pub wait: Wait,
 }
 
 /// How long to wait for locks of other transactions.

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use super::world::{TABLE, World, get, hash_of, index_ref, key};
 use crate::replica::request::{
-    FenceBody, LockMode, RequestBody, ShardRequest, ShardResponse, TableUse, Wait,
+    FenceBody, LockMode, RequestBody, ShardRequest, ShardResponse, Wait,
 };
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{LockWait, RowWrite, TxnOptions, WriteKind};
 use shardforge_base::id::{Epoch, Incarnation, NodeId, ShardId, TxnId};
+use shardforge_base::table_lock::TableLockMode::{
+    AccessExclusive, AccessShare, RowExclusive, Share,
+};
 
 const FOREVER: LockWait = LockWait::Forever;
 
@@ -44,14 +47,14 @@ fn a_fence_refuses_old_descriptors_even_after_a_rollback() {
         let ddl = begin(&world);
         let old = begin(&world);
         write(&old, 1).await.unwrap();
-        ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
+        ddl.lock_tables(&[TABLE], AccessExclusive, FOREVER).await.unwrap();
         ddl.fence_table(index_ref(TABLE, 1)).await.unwrap();
         assert_eq!(old.commit().await, Err(TxnError::WrongSchema));
         let second = begin(&world);
-        let refused = second.lock_table(TABLE, TableUse::Read, LockWait::No).await;
+        let refused = second.lock_tables(&[TABLE], AccessExclusive, LockWait::No).await;
         assert_eq!(refused, Err(TxnError::LockTimeout));
         ddl.rollback().await.unwrap();
-        second.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
+        second.lock_tables(&[TABLE], AccessExclusive, FOREVER).await.unwrap();
         second.rollback().await.unwrap();
         let third = begin(&world);
         assert_eq!(get(&third, 1, LockMode::Exclusive).await, Err(TxnError::WrongSchema));
@@ -88,7 +91,7 @@ fn a_fence_is_abandoned_once_its_transaction_has_ended() {
     with(|world| async move {
         let replica = Rc::clone(&world.hosts[1].replica);
         let ddl = begin(&world);
-        ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
+        ddl.lock_tables(&[TABLE], AccessExclusive, FOREVER).await.unwrap();
         ddl.fence_table(index_ref(TABLE, 4)).await.unwrap();
         assert_eq!(replica.abandoned_fences(), []);
         world.sim.sleep(Duration::from_secs(20)).await;
@@ -127,7 +130,7 @@ fn a_fence_in_the_log_holds_after_its_repetition_was_refused() {
         let old = begin(&world);
         write(&old, 1).await.unwrap();
         let ddl = begin(&world);
-        ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
+        ddl.lock_tables(&[TABLE], AccessExclusive, FOREVER).await.unwrap();
         let fence = FenceBody { table: TABLE, version: 2, txn: ddl.id() };
         let place = || {
             let body = RequestBody::PlaceFence(fence);
@@ -192,15 +195,15 @@ fn a_fence_of_an_unreachable_node_is_abandoned_after_a_timeout() {
 fn a_schema_change_waits_for_users_of_the_table_no_longer_than_asked() {
     with(|world| async move {
         let user = begin(&world);
-        assert!(user.use_table(TABLE, TableUse::Read));
+        assert!(user.use_table(TABLE, AccessShare));
         let build = begin(&world);
-        build.lock_table(TABLE, TableUse::Write, FOREVER).await.unwrap();
+        build.lock_tables(&[TABLE], Share, FOREVER).await.unwrap();
         build.rollback().await.unwrap();
         let clock = world.source.router().clock().clone();
         let began = clock.now().mono;
         let timeout = Duration::from_millis(2_500);
         let drop_table = begin(&world);
-        let refused = drop_table.lock_table(TABLE, TableUse::Read, LockWait::Timeout(timeout));
+        let refused = drop_table.lock_tables(&[TABLE], AccessExclusive, LockWait::Timeout(timeout));
         assert_eq!(refused.await, Err(TxnError::LockTimeout));
         let waited = clock.now().mono.since(began);
         assert!(timeout <= waited && waited < timeout * 2, "{waited:?}");
@@ -212,16 +215,16 @@ fn a_schema_change_waits_for_users_of_the_table_no_longer_than_asked() {
             drop(user);
         });
         let began = clock.now().mono;
-        again.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
+        again.lock_tables(&[TABLE], AccessExclusive, FOREVER).await.unwrap();
         let waited = clock.now().mono.since(began);
         assert!(waited < Duration::from_millis(500), "{waited:?}: the end was noticed late");
         let late = begin(&world);
-        assert!(!late.use_table(TABLE, TableUse::Read));
+        assert!(!late.use_table(TABLE, AccessShare));
         let wait = LockWait::Timeout(Duration::from_millis(10));
-        assert_eq!(late.await_table(TABLE, wait).await, Err(TxnError::LockTimeout));
+        assert_eq!(late.await_table(TABLE, AccessShare, wait).await, Err(TxnError::LockTimeout));
         again.rollback().await.unwrap();
-        late.await_table(TABLE, FOREVER).await.unwrap();
-        assert!(late.use_table(TABLE, TableUse::Write));
+        late.await_table(TABLE, AccessShare, FOREVER).await.unwrap();
+        assert!(late.use_table(TABLE, RowExclusive));
     });
 }
 
@@ -230,13 +233,13 @@ fn a_schema_change_waits_for_users_of_the_table_no_longer_than_asked() {
 fn two_schema_changes_that_wait_for_each_other_do_not_wait_for_ever() {
     with(|world| async move {
         let change = async |txn: Transaction| {
-            let result = txn.lock_table(TABLE, TableUse::Read, FOREVER).await;
+            let result = txn.lock_tables(&[TABLE], AccessExclusive, FOREVER).await;
             txn.rollback().await.unwrap();
             result
         };
         let one = begin(&world);
         let two = begin(&world);
-        assert!(one.use_table(TABLE, TableUse::Read) && two.use_table(TABLE, TableUse::Read));
+        assert!(one.use_table(TABLE, AccessShare) && two.use_table(TABLE, AccessShare));
         let (one, two) = futures_util::join!(change(one), change(two));
         let victims = [&one, &two].map(|result| matches!(result, Err(TxnError::Deadlock(_))));
         assert!(victims[0] != victims[1], "{one:?} {two:?}");

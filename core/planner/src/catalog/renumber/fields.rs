@@ -93,7 +93,7 @@ fields! {
     IndexDescriptor: define(oid) follow(columns, options), keep(id, name, unique, primary, constraint);
     IndexColumn: , keep(column, descending, nulls_first);
     IndexOptions: follow(expressions, predicate, collation, tuning, build),
-        keep(include, uses, nulls_equal, method, classes, operators, deferred, is_inverted,
+        keep(is_late, include, uses, nulls_equal, method, classes, operators, deferred, is_inverted,
             is_covering, omits_weights, is_adopted_key, class_parameters, bound);
     IndexCollation: , keep(rules, version);
     IndexTuning: follow(collations), keep(parameters, statistics);

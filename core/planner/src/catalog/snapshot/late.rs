@@ -1,4 +1,4 @@
-//! Finds the objects that other transactions have created after a snapshot, and the columns that they have changed.
+//! Finds the objects that other transactions have created after a snapshot, and the definitions that they have changed.
 //!
 //! As in PostgreSQL, a statement can use such an object. The system views do not list it.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::{Catalog, Relation};
-use crate::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::catalog::descriptor::TableDescriptor;
 
 impl Catalog {
     /// Returns the catalog in which objects are searched that this one lacks. AS OF SYSTEM TIME has none.
@@ -32,79 +32,78 @@ impl Catalog {
         self.later().filter(|_| self.relations.get(&oid).is_none()).unwrap_or(self)
     }
 
-    /// Returns a relation of the snapshot with the columns that statements use.
+    /// Returns a relation with the descriptor that statements use.
     pub(super) fn with_columns<'a>(&'a self, relation: &'a Relation) -> &'a Relation {
         self.altered.as_ref().and_then(|all| all.get(&relation.oid())).unwrap_or(relation)
     }
 
-    /// Whether a table has newer columns than in the snapshot. Its descriptor then serves only reads.
+    /// Whether a table has other columns than in the snapshot.
     pub fn is_altered(&self, oid: u32) -> bool {
-        self.altered.as_ref().is_some_and(|all| all.contains_key(&oid))
+        let old = self.snapshot.as_ref().and_then(|snapshot| snapshot.table_by_oid(oid));
+        old.zip(self.table_by_oid(oid)).is_some_and(|(old, new)| old.columns != new.columns)
     }
 
-    /// Returns this catalog with the columns of the snapshot.
-    pub fn unaltered(self: Rc<Self>) -> Rc<Self> {
-        if self.altered.is_none() {
-            return self;
+    /// Returns the catalog that the system views show.
+    pub fn of_snapshot(self: Rc<Self>) -> Rc<Self> {
+        self.snapshot.clone().unwrap_or(self)
+    }
+
+    /// Returns this catalog with marks on the indexes that the `earlier` descriptors of its tables lack.
+    pub fn with_late_indexes(self: Rc<Self>, earlier: &[&Rc<TableDescriptor>]) -> Self {
+        let mut altered = self.altered.as_deref().cloned().unwrap_or_default();
+        for old in earlier {
+            let new = self.table_by_oid(old.oid).filter(|new| new.id == old.id);
+            altered.extend(
+                new.and_then(|new| for_old_rows(old, new))
+                    .map(|table| (old.oid, Relation::Table(table))),
+            );
         }
-        Rc::new(Self { altered: None, compiled: Default::default(), ..Self::clone(&self) })
+        Self {
+            compiled: Default::default(),
+            altered: Some(Rc::new(altered)),
+            snapshot: Some(Rc::clone(&self).of_snapshot()),
+            ..Self::clone(&self)
+        }
     }
 
-    /// Gives each table the columns that it has in [`Self::present`], if they can describe the rows of the snapshot.
-    pub fn adopt_columns(&mut self) {
-        let Some(later) = self.later() else { return };
+    /// Returns a catalog with the definitions of [`Self::present`], for statements that read the rows of this one's snapshot.
+    pub fn adopt_present(self: Rc<Self>) -> Self {
+        let present = self.present();
         let mut altered = BTreeMap::new();
-        let mut kept = Vec::new();
         for relation in self.relations.values() {
-            let Relation::Table(old) = relation else { continue };
-            match later.table_by_oid(old.oid) {
-                Some(new) if Rc::ptr_eq(old, new) || old.columns == new.columns => {}
-                Some(new) if self.can_adopt(old, new) => {
-                    altered.insert(old.oid, Relation::Table(Rc::new(for_old_rows(old, new))));
-                }
-                Some(_) | None => kept.push(old),
+            if let Relation::Table(old) = relation
+                && let Some(new) = present.table_by_oid(old.oid)
+                && let Some(table) = for_old_rows(old, new)
+            {
+                altered.insert(old.oid, Relation::Table(table));
             }
         }
-        // A parent and its children need the same columns.
-        while let Some(table) = kept.pop() {
-            for oid in self.parents(table).map(|parent| parent.oid).chain(self.children(table)) {
-                kept.extend(altered.remove(&oid).and_then(|_| self.table_by_oid(oid)));
-            }
+        Self {
+            version: self.version,
+            compiled: Default::default(),
+            present: self.present.clone(),
+            altered: (!altered.is_empty()).then(|| Rc::new(altered)),
+            snapshot: Some(Rc::clone(&self)),
+            ..present.clone()
         }
-        self.altered = (!altered.is_empty()).then(|| Rc::new(altered));
-    }
-
-    /// Whether a table has kept its storage and its relatives, and the types of its columns are those of the snapshot.
-    fn can_adopt(&self, old: &TableDescriptor, new: &TableDescriptor) -> bool {
-        let parent = |table: &TableDescriptor| table.parent.as_ref().map(|parent| parent.oid);
-        let parts = |table: &TableDescriptor| {
-            table.partitioning.as_ref().map(|partitioning| partitioning.parts.clone())
-        };
-        let has_old_type = |column: &ColumnDescriptor| {
-            self.data_type(column.ty.oid(), -1) == self.present().data_type(column.ty.oid(), -1)
-        };
-        (old.id, parent(old), parts(old)) == (new.id, parent(new), parts(new))
-            && old.inheritance.parents == new.inheritance.parents
-            && self.child_tables(old.oid).eq(self.present().child_tables(old.oid))
-            && new.columns.iter().all(has_old_type)
     }
 }
 
-/// Returns `new` without the indexes and the NOT NULL constraints that do not hold for the rows of `old`.
-fn for_old_rows(old: &TableDescriptor, new: &TableDescriptor) -> TableDescriptor {
-    let schema = old.schema.clone();
-    let name = old.name.clone();
-    // With the old version, a fence refuses the descriptor.
-    let mut table = TableDescriptor { version: old.version, schema, name, ..new.clone() };
-    table.indexes.retain(|index| {
-        old.indexes
-            .iter()
-            .any(|old_index| old_index.id == index.id && old_index.options.build.is_none())
-    });
-    for column in &mut table.columns {
-        let before = old.columns.iter().find(|old_column| old_column.id == column.id);
-        column.nullable |=
-            before.map_or(column.missing.is_none(), |old_column| old_column.nullable);
+/// Returns the descriptor for a snapshot with `old`, unless that is `new` itself.
+fn for_old_rows(
+    old: &Rc<TableDescriptor>,
+    new: &Rc<TableDescriptor>,
+) -> Option<Rc<TableDescriptor>> {
+    if old.id != new.id {
+        // REFRESH keeps no earlier rows in the new storage.
+        return old.materialized.is_some().then(|| Rc::clone(old));
     }
-    table
+    let is_late =
+        |id| !old.indexes.iter().any(|index| index.id == id && index.options.build.is_none());
+    if Rc::ptr_eq(old, new) || !new.indexes.iter().any(|index| is_late(index.id)) {
+        return None;
+    }
+    let mut table = TableDescriptor::clone(new);
+    table.indexes.iter_mut().for_each(|index| index.options.is_late = is_late(index.id));
+    Some(Rc::new(table))
 }

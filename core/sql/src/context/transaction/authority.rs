@@ -1,7 +1,8 @@
 //! Keeps the roles and privileges of an open transaction up to date, whatever its snapshot is.
 //!
-//! A transaction reads its tables with the catalog of its snapshot. If the cluster has a newer catalog, that one
-//! decides on access (`Catalog::present`). See `docs/decisions/0340-newest-privileges.md`.
+//! If the cluster has a newer catalog than the snapshot, that one decides on access (`Catalog::present`). Except at SERIALIZABLE,
+//! it also describes the tables and types.
+//! See `docs/decisions/0340-newest-privileges.md`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -26,6 +27,8 @@ pub(super) struct HeldAuthority {
     /// The client has chosen the snapshot, or it is stale. Later tables do not exist in it.
     is_earlier: Cell<bool>,
     used: RefCell<Option<Box<UsedAuthority>>>,
+    /// The catalog before the first schema change that has read newer rows than the snapshot.
+    pub(super) before_changes: RefCell<Option<Rc<Catalog>>>,
 }
 
 /// What has permitted the changes of the catalog in a transaction.
@@ -101,8 +104,21 @@ impl OpenTransaction {
             present.version() <= catalog.version() && !self.authority.is_earlier.get()
         };
         self.authority.present.borrow_mut().take_if(is_overtaken);
-        let Some(present) = self.authority.present.borrow().clone() else { return Ok(catalog) };
+        let Some(present) = self.authority.present.borrow().clone() else {
+            return Ok(self.with_late_indexes(catalog));
+        };
         Box::pin(self.with_present(&catalog, present)).await
+    }
+
+    /// Keeps scans from the indexes that this transaction has built from newer rows than those of its snapshot.
+    fn with_late_indexes(&self, catalog: Rc<Catalog>) -> Rc<Catalog> {
+        let before = self.authority.before_changes.borrow();
+        let Some(before) = before.as_ref().filter(|_| self.catalog_is_own.get()) else {
+            return catalog;
+        };
+        let tables = self.txn.table_uses();
+        let old = Vec::from_iter(tables.iter().filter_map(|(id, _)| before.table_of_rows(*id)));
+        Rc::new(catalog.with_late_indexes(&old))
     }
 
     async fn with_present(
@@ -111,21 +127,23 @@ impl OpenTransaction {
         mut present: Rc<Catalog>,
     ) -> Result<Rc<Catalog>, SqlError> {
         let is_earlier = self.authority.is_earlier.get();
-        if self.catalog_is_own.get() && !is_earlier {
-            // Its own changes apply too.
+        let adopts = self.isolation != Isolation::Serializable && !is_earlier;
+        if adopts || self.catalog_is_own.get() && !is_earlier {
+            // The view also keeps the commit above the schema changes whose descriptors the transaction uses.
             let _view = self.txn.view_newest().await?;
-            present = Rc::new(load_catalog(&self.txn, present.version(), Some(&present)).await?);
+            if self.catalog_is_own.get() {
+                // Its own changes apply too.
+                present =
+                    Rc::new(load_catalog(&self.txn, present.version(), Some(&present)).await?);
+            }
         }
-        let mut catalog = catalog.with_present(present, is_earlier);
-        if self.isolation == Isolation::RepeatableRead {
-            catalog.adopt_columns();
-        }
-        Ok(Rc::new(catalog))
+        let catalog = Rc::new(Rc::clone(catalog).of_snapshot().with_present(present, is_earlier));
+        Ok(if adopts { self.with_late_indexes(Rc::new(catalog.adopt_present())) } else { catalog })
     }
 
     /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.
     pub async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
-        self.authority.present.replace(Some(self.catalog().await?.unaltered()));
+        self.authority.present.replace(Some(self.catalog().await?.of_snapshot()));
         self.authority.is_earlier.set(true);
         self.catalog_changed();
         self.catalog().await.map(drop)

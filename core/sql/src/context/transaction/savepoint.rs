@@ -13,8 +13,8 @@ use crate::store::publish;
 use crate::store::rows;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
-use shardforge_kv::replica::request::TableUse;
-use shardforge_kv::txn::types::LockWait;
+use shardforge_base::table_lock::TableLockModes;
+use shardforge_kv::txn::types::{Isolation, LockWait};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::system_table::Descriptor;
 
@@ -29,7 +29,7 @@ pub(super) struct SavedState {
     new_tables: BTreeMap<TableId, bool>,
     /// The lowest accepted descriptor versions of the tables in `fenced`, by oid.
     fences: BTreeMap<u32, u32>,
-    tables: Rc<[(TableId, TableUse)]>,
+    tables: Rc<[(TableId, TableLockModes)]>,
     new_sequences: BTreeSet<u32>,
     /// The number of changes of sequences.
     altered_sequences: usize,
@@ -119,7 +119,9 @@ impl OpenTransaction {
         self.routines.borrow_mut().roll_back(&state.routines);
         self.notifications.borrow_mut().rewind(state.notifications);
         self.constraint_modes.borrow_mut().clone_from(&state.constraint_modes);
-        if self.fences() == state.fences {
+        if self.fences() == state.fences
+            || Box::pin(self.publish_undone(savepoint, &state, services)).await?
+        {
             self.txn.release_locks(savepoint).await;
             self.txn.restore_table_uses(&state.tables);
         } else {
@@ -133,7 +135,7 @@ impl OpenTransaction {
     }
 
     /// Returns the tables that the transaction uses. Savepoints share a list that has not changed.
-    fn table_uses(&self) -> Rc<[(TableId, TableUse)]> {
+    fn table_uses(&self) -> Rc<[(TableId, TableLockModes)]> {
         let used: Rc<[_]> = self.txn.table_uses().into();
         let last = self.savepoints.borrow().last().map(|state| Rc::clone(&state.tables));
         last.filter(|last| *last == used).unwrap_or(used)
@@ -150,6 +152,37 @@ impl OpenTransaction {
         for (oid, old) in old {
             restarted.entry(*oid).or_insert_with(|| old.clone());
         }
+    }
+
+    /// Publishes the descriptors that were fenced since a savepoint under later versions, in transactions of their own. The table
+    /// locks keep other transactions waiting meanwhile. Returns `false` if this transaction must write the descriptors itself.
+    async fn publish_undone(
+        &self,
+        savepoint: usize,
+        state: &SavedState,
+        services: &Services,
+    ) -> Result<bool, SqlError> {
+        let is_undone = |oid: &u32, version: &u32| state.fences.get(oid) != Some(version);
+        let mut undone = self.fenced.borrow().clone();
+        undone.retain(|oid, (_, version)| is_undone(oid, version));
+        let keys = undone.values().map(|(old, _)| old.value.key()).collect();
+        // At SERIALIZABLE the later descriptors would need a later snapshot.
+        if self.isolation == Isolation::Serializable
+            || !self.txn.release_descriptors(savepoint, keys).await
+        {
+            return Ok(false);
+        }
+        for (oid, (old, version)) in undone {
+            if publish::publish(&services.catalog, &services.source, old.value.id, version)
+                .await
+                .is_err()
+            {
+                return Ok(false);
+            }
+            self.fenced.borrow_mut().remove(&oid);
+        }
+        self.renew_catalog(services).await?;
+        self.renew_within_statement(services).await.map(|()| true)
     }
 
     /// Gives the tables whose shards refuse the restored descriptors a later version of them.

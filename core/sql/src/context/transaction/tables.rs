@@ -1,21 +1,44 @@
-//! Registers the tables that a transaction uses, and waits for their schema changes.
+//! Takes the table locks of statements, and updates the catalog after a wait.
 //!
-//! At REPEATABLE READ, a reader keeps its snapshot after such a wait. A writer needs the new descriptor, so it moves to a later
-//! timestamp. See `docs/decisions/0340-newest-privileges.md`.
+//! At REPEATABLE READ, a transaction keeps its snapshot after such a wait, and uses the newest descriptors with it.
+//! See `docs/decisions/0340-newest-privileges.md`.
+
+use std::rc::Rc;
+
+use futures_util::future::LocalBoxFuture;
 
 use super::OpenTransaction;
 use crate::context::services::Services;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
-use shardforge_kv::replica::request::TableUse;
+use shardforge_base::table_lock::TableLockMode;
+use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{Isolation, LockWait};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::system_table::SystemTable;
+
+/// Whether the timestamp of a transaction is its snapshot already. As in PostgreSQL, LOCK does not take the snapshot.
+#[derive(Clone, Copy, Default, Eq, PartialEq)]
+pub(super) enum SnapshotUse {
+    #[default]
+    Unused,
+    /// Only LOCK has run. The next statement gets a new timestamp.
+    AfterLock,
+    /// A plan has run.
+    Used,
+}
 
 impl OpenTransaction {
     /// Registers the tables of a statement, so that schema changes wait for this transaction. If a schema change of
     /// one of them is in progress, returns this table; the statement must wait for it. A statement with `is_brief` is
     /// not registered if it is the only one of its transaction.
-    pub fn use_tables(&self, tables: &[(TableId, TableUse)], is_brief: bool) -> Option<TableId> {
+    pub fn use_tables(
+        &self,
+        tables: &[(TableId, TableLockMode)],
+        is_brief: bool,
+    ) -> Option<TableId> {
+        self.snapshot_use.set(SnapshotUse::Used);
         if let Some(refused) = self.refused.borrow_mut().pop() {
             return Some(refused);
         }
@@ -24,7 +47,8 @@ impl OpenTransaction {
         {
             return Some(late);
         }
-        let is_closed = |(table, what): &&(TableId, TableUse)| match self.autocommit && is_brief {
+        let is_brief = is_brief && self.autocommit && !self.txn.may_lock_objects();
+        let is_closed = |(table, what): &&(TableId, TableLockMode)| match is_brief {
             true => self.txn.is_closed(*table, *what),
             false => !self.txn.use_table(*table, *what),
         };
@@ -44,59 +68,191 @@ impl OpenTransaction {
     pub async fn await_tables(
         &self,
         first: TableId,
-        tables: &[(TableId, TableUse)],
+        tables: &[(TableId, TableLockMode)],
         wait: LockWait,
         services: &Services,
     ) -> Result<(), SqlError> {
-        // The first statement may take its snapshot after the wait.
-        let has_snapshot = self.isolation == Isolation::RepeatableRead
-            && !self.is_earlier()
-            && (1 < self.statements.get() || self.read_only.get());
-        let closed = tables.iter().filter(|(table, what)| self.txn.is_closed(*table, *what));
-        for table in [first].into_iter().chain(closed.map(|(table, _)| *table)) {
-            match has_snapshot {
-                true => self.txn.await_opening(table, wait).await.map(drop)?,
-                false => self.txn.await_table(table, wait).await?,
+        let has_snapshot = self.keeps_snapshot();
+        let mode = tables.iter().find(|(table, _)| *table == first);
+        let mode = mode.map_or(TableLockMode::RowExclusive, |(_, mode)| *mode);
+        match has_snapshot {
+            true => self.txn.take_table_lock(first, mode, wait).await?,
+            false => self.txn.await_table(first, mode, wait).await?,
+        }
+        // Open the other tables whose schema changes have ended. The new plan may not need those that are still locked.
+        for &(table, mode) in tables {
+            if self.txn.is_closed(table, mode) && !self.try_lock_table(table, mode).await? {
+                break;
             }
         }
-        if has_snapshot {
+        self.see_newest_catalog(services).await
+    }
+
+    /// Whether a wait for a table must not change the rows that the transaction reads.
+    fn keeps_snapshot(&self) -> bool {
+        self.isolation == Isolation::RepeatableRead
+            && !self.is_earlier()
+            && self.snapshot_use.get() == SnapshotUse::Used
+    }
+
+    /// Runs a schema change on the newest rows, and then returns to the snapshot of REPEATABLE READ. If other transactions have
+    /// changed the catalog, the snapshot moves instead, because it must contain all that the new definitions refer to.
+    ///
+    /// # Errors
+    ///
+    /// Those of `change`, and 40001 if earlier reads are not valid in a moved snapshot.
+    pub async fn beside_snapshot(
+        &self,
+        services: &Services,
+        change: LocalBoxFuture<'_, Result<String, SqlError>>,
+    ) -> Result<String, SqlError> {
+        if !self.keeps_snapshot() || self.read_only.get() || self.txn.is_stale() {
+            return change.await;
+        }
+        let version = self.txn.catalog_version();
+        let before = self.catalog().await?;
+        let view = self.txn.view_newest().await?;
+        if view.catalog_version != version {
+            drop(view);
+            return change.await;
+        }
+        self.authority.before_changes.borrow_mut().get_or_insert(before);
+        let tag = change.await?;
+        let has_moved = self.txn.catalog_version() != version;
+        drop(view);
+        if has_moved {
+            self.txn.renew_timestamp().await?;
+            self.renew_catalog(services).await?;
+        }
+        Ok(tag)
+    }
+
+    /// Lets the next plans use the newest catalog. Call it after a lock from the system shard.
+    ///
+    /// # Errors
+    ///
+    /// 40001 if the transaction must move to a later timestamp, at which earlier reads are not valid.
+    pub async fn see_newest_catalog(&self, services: &Services) -> Result<(), SqlError> {
+        if self.keeps_snapshot() {
             // The lease of the catalog's version may be older than the schema change.
             self.set_present(services.catalog.refresh(&services.source).await?).await?;
-            let catalog = self.catalog().await?;
-            if self.written(tables).any(|id| is_outdated(&catalog, id)) {
-                self.txn.renew_timestamp().await?;
-            }
+        } else if !self.is_earlier() {
+            self.txn.follow_catalog().await?;
         }
         self.renew_catalog(services).await?;
-        self.renew_authority(services).await.map(drop)
+        self.renew_authority(services).await
     }
 
-    /// Prepares the use of tables that were created or altered after the snapshot. Returns one for which the transaction must move to
+    /// Locks a relation in any mode until the transaction ends, for LOCK and for maintenance. The catalog may be newer afterwards.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::await_tables`].
+    pub async fn lock_relation(
+        &self,
+        id: TableId,
+        mode: TableLockMode,
+        wait: LockWait,
+        services: &Services,
+    ) -> Result<(), SqlError> {
+        if self.snapshot_use.get() == SnapshotUse::Unused && !self.is_earlier() {
+            self.snapshot_use.set(SnapshotUse::AfterLock);
+        }
+        if self.is_new(id) || self.txn.is_stale() || mode.is_weak() && self.txn.use_table(id, mode)
+        {
+            return Ok(());
+        }
+        if mode < TableLockMode::Share {
+            self.txn.take_table_lock(id, mode, wait).await?;
+        } else {
+            self.txn.begin_definitions(SystemTable::definitions).await?;
+            if self.keeps_snapshot() {
+                self.txn.take_table_lock(id, mode, wait).await?;
+                self.txn.await_prepared(id, wait).await?;
+            } else {
+                self.txn.lock_tables(&[id], mode, wait).await?;
+            }
+        }
+        self.see_newest_catalog(services).await
+    }
+
+    /// Locks a table that a running statement has reached. Returns `false` if the catalog has been renewed, so that the caller must
+    /// look the table up and call this again. The statement keeps its snapshot.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::await_tables`].
+    pub async fn lock_reached(
+        &self,
+        table: &TableDescriptor,
+        mode: TableLockMode,
+        wait: LockWait,
+        services: &Services,
+    ) -> Result<bool, SqlError> {
+        if mode == TableLockMode::RowExclusive {
+            self.end_bulk_load(table.id);
+        }
+        if self.is_new(table.id) || self.txn.table_modes(table.id).contains(mode) {
+            return Ok(true);
+        }
+        if self.txn.use_table(table.id, mode) {
+            // A schema change may have begun and ended since the statement has got its catalog.
+            let is_replaced = |newest: Rc<Catalog>| {
+                self.txn.catalog_version() < newest.version()
+                    && newest.table_by_oid(table.oid).is_none_or(|new| table.version < new.version)
+            };
+            if !services.catalog.newest().is_some_and(is_replaced) {
+                self.admit_late_tables(&[(table.id, mode)]);
+                return Ok(true);
+            }
+        } else {
+            Box::pin(self.txn.take_table_lock(table.id, mode, wait)).await?;
+        }
+        Box::pin(self.renew_within_statement(services)).await?;
+        self.admit_late_tables(&[(table.id, mode)]);
+        Ok(false)
+    }
+
+    /// As [`Self::see_newest_catalog`], while a statement runs. The rows that it reads stay the same.
+    pub(crate) async fn renew_within_statement(&self, services: &Services) -> Result<(), SqlError> {
+        match self.isolation {
+            Isolation::Serializable => self.see_newest_catalog(services).await,
+            Isolation::RepeatableRead | Isolation::ReadCommitted => {
+                self.set_present(services.catalog.refresh(&services.source).await?).await
+            }
+        }
+    }
+
+    /// Locks a sequence for `nextval` or `setval`. Returns `false` if it is closed. A single statement only checks that.
+    #[inline]
+    pub(crate) fn use_sequence(&self, oid: u32) -> bool {
+        match self.autocommit {
+            true => !self.txn.is_closed(TableId(oid), TableLockMode::RowExclusive),
+            false => self.txn.use_table(TableId(oid), TableLockMode::RowExclusive),
+        }
+    }
+
+    /// Locks a table unless that needs a wait. Returns whether it has.
+    pub async fn try_lock_table(
+        &self,
+        table: TableId,
+        mode: TableLockMode,
+    ) -> Result<bool, SqlError> {
+        match self.txn.take_table_lock(table, mode, LockWait::No).await {
+            Err(TxnError::LockTimeout) => Ok(false),
+            other => Ok(other.map(|()| true)?),
+        }
+    }
+
+    /// Prepares the use of tables whose storage was created after the snapshot. Returns one for which the transaction must move to
     /// a later timestamp.
-    fn admit_late_tables(&self, tables: &[(TableId, TableUse)]) -> Option<TableId> {
-        let catalog = self.held_catalog().filter(|_| !self.is_earlier())?;
-        let mut late =
-            tables.iter().map(|(id, _)| *id).filter(|id| catalog.table_of_rows(*id).is_none());
-        let has_altered = tables.iter().any(|(id, _)| is_altered(&catalog, *id));
-        late.find(|id| !self.txn.use_late_table(*id))
-            .or_else(|| self.written(tables).find(|id| has_altered && is_outdated(&catalog, *id)))
+    fn admit_late_tables(&self, tables: &[(TableId, TableLockMode)]) -> Option<TableId> {
+        let catalog =
+            self.held_catalog().filter(|_| self.authority.is_ahead() && !self.is_earlier())?;
+        let snapshot = Rc::clone(&catalog).of_snapshot();
+        let is_late = |id: &TableId| {
+            snapshot.table_of_rows(*id).is_none() && catalog.present().table_of_rows(*id).is_some()
+        };
+        tables.iter().map(|(id, _)| *id).filter(is_late).find(|id| !self.txn.use_late_table(*id))
     }
-
-    /// Returns the tables that a statement writes. In a read-only transaction it fails before, unless they are its own.
-    fn written(&self, tables: &[(TableId, TableUse)]) -> impl Iterator<Item = TableId> {
-        let written =
-            tables.iter().filter(|(_, what)| *what == TableUse::Write && !self.read_only.get());
-        written.map(|(id, _)| *id)
-    }
-}
-
-fn is_altered(catalog: &Catalog, id: TableId) -> bool {
-    catalog.table_of_rows(id).is_some_and(|table| catalog.is_altered(table.oid))
-}
-
-/// Whether a table of the snapshot has a newer descriptor, or none any more.
-fn is_outdated(catalog: &Catalog, id: TableId) -> bool {
-    let version = |catalog: &Catalog| catalog.table_of_rows(id).map(|table| table.version);
-    is_altered(catalog, id)
-        || version(catalog).is_some_and(|old| version(catalog.present()) != Some(old))
 }

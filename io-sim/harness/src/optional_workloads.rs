@@ -98,6 +98,12 @@ pub enum Extra {
     Changes,
     /// No clients of its own. Links and machines have lasting conditions, under which the cluster must make progress.
     Lasting,
+    /// A queue with SKIP LOCKED.
+    Queue,
+    /// Transactions that lock their rows in one order.
+    Ordered,
+    /// Bookings under an exclusion constraint and a deferred key.
+    Bookings,
 }
 
 /// The extra workloads and faults of a run.
@@ -214,6 +220,9 @@ impl Extra {
         Self::Cells,
         Self::Changes,
         Self::Lasting,
+        Self::Queue,
+        Self::Ordered,
+        Self::Bookings,
     ];
 
     /// The workloads that are not drawn together with [`Self::Lasting`]. They change leaders or timeouts, or need a fast machine
@@ -263,6 +272,9 @@ impl Extra {
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
             Self::Vectors => Some("vector indexes"),
+            Self::Queue => Some("queue"),
+            Self::Ordered => Some("ordered locks"),
+            Self::Bookings => Some("bookings"),
         }
     }
 
@@ -286,6 +298,7 @@ impl Extra {
             | Self::Api
             | Self::Online
             | Self::Changes => 0.1,
+            Self::Queue | Self::Ordered | Self::Bookings => 0.07,
             Self::Backups | Self::Dependents | Self::Operators | Self::Partitions => 0.07,
             Self::Heap | Self::Savepoints | Self::Upserts | Self::Roles => 0.05,
             Self::Light | Self::Tpcc | Self::Vectors | Self::Blobs => 0.05,

@@ -16,7 +16,7 @@ use crate::retry::{ATTEMPT, retry};
 use crate::scenario::id;
 use crate::workload::backups::BackupsClient;
 use crate::workload::{analytics, api, blobs, bulk, large, notify, orphans, partitions};
-use crate::workload::{changes, subscriber};
+use crate::workload::{changes, contention, subscriber};
 use crate::workload::{
     definitions, references, routines, savepoints, schema, stamps, tpcc, upserts, vectors,
 };
@@ -94,6 +94,13 @@ impl Extra {
             Self::Tpcc => check_audits(reporter, world, history, tpcc::audits()),
             Self::Vectors => check_audits(reporter, world, history, [vectors::audit("[3,4]", 4)]),
             Self::Routines => check_routines(reporter, world, history),
+            Self::Queue => check_audits(reporter, world, history, [contention::QUEUE_AUDIT.into()]),
+            Self::Ordered => {
+                check_audits(reporter, world, history, [contention::TILLS_AUDIT.into()])
+            }
+            Self::Bookings => {
+                check_audits(reporter, world, history, [contention::STAYS_AUDIT.into()])
+            }
             _ => Ok(()),
         }
     }

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
 
+use shardforge_core::base::error::sqlstate::{EXCLUSION_VIOLATION, UNIQUE_VIOLATION};
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::ClientScript;
 
@@ -34,7 +35,7 @@ use crate::workload::stale::StaleReadClient;
 use crate::workload::templates::TemplatesClient;
 use crate::workload::two_phase::TwoPhaseRecoveryClient;
 use crate::workload::upserts::{self, UpsertsClient};
-use crate::workload::{analytics, api, blobs, orphans, roles};
+use crate::workload::{analytics, api, blobs, contention, orphans, roles};
 use crate::workload::{definitions, partitions, stamps, tpcc, vectors};
 
 /// State that all clients of a run share.
@@ -156,6 +157,9 @@ impl Extra {
             Self::Operators => operators::schema(),
             Self::Roles => roles::schema(),
             Self::Analytics => analytics::schema(),
+            Self::Queue => contention::queue_schema(),
+            Self::Ordered => contention::tills_schema(),
+            Self::Bookings => contention::stays_schema(),
             _ => Vec::new(),
         }
     }
@@ -242,6 +246,16 @@ impl Extra {
             Self::Tpcc => setting.scripted(first, tpcc::transaction),
             Self::Vectors => setting.scripted(first, vectors::transaction),
             Self::Routines => setting.numbered(first, (first..first + 5).map(RoutinesClient::new)),
+            Self::Queue => setting.scripted(first, contention::queue_transaction),
+            Self::Ordered => {
+                let client = |_| ScriptedClient::ordered(contention::tills_transaction);
+                setting.numbered(first, (0..5).map(client))
+            }
+            Self::Bookings => {
+                let conflicts = &[EXCLUSION_VIOLATION, UNIQUE_VIOLATION];
+                let client = |_| ScriptedClient::allowing(contention::stays_transaction, conflicts);
+                setting.numbered(first, (0..6).map(client))
+            }
             _ => Vec::new(),
         }
     }

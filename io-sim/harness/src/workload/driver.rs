@@ -55,6 +55,10 @@ pub trait Work {
     fn allows(&self, _error: &SqlError) -> bool {
         false
     }
+    /// Returns whether this workload must not receive an error that other workloads may.
+    fn forbids(&self, _error: &SqlError) -> bool {
+        false
+    }
     /// Returns the statement with which the client continues a transaction after this error. `None`: it rolls back.
     fn recover(&mut self, _error: &SqlError) -> Option<String> {
         None
@@ -201,7 +205,7 @@ impl<W: Work> Driver<W> {
         {
             let mut history = self.history.borrow_mut();
             *history.errors.entry(state.to_owned()).or_default() += 1;
-            if !is_always_allowed(error) && !self.work.allows(error) {
+            if self.work.forbids(error) || !is_always_allowed(error) && !self.work.allows(error) {
                 let ErrorFields { message, detail, constraint, .. } = &**error;
                 let what = format!("{message}, detail {detail:?}, constraint {constraint:?}");
                 history.odd_errors.insert((state.to_owned(), what));

@@ -7,6 +7,7 @@ pub mod bank;
 pub mod blobs;
 pub mod bulk;
 pub mod changes;
+pub mod contention;
 pub mod continuous;
 pub mod definitions;
 pub mod dependents;

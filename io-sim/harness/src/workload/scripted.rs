@@ -4,6 +4,7 @@ use super::driver::Work;
 use crate::history::History;
 use crate::history::Span;
 use crate::history::TxnOutcome;
+use shardforge_core::base::error::{SqlError, SqlState, sqlstate};
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 use std::time::Duration;
@@ -28,12 +29,27 @@ pub struct ScriptedClient {
     statements: Vec<String>,
     kept: String,
     found: Rows,
+    /// Further errors that the transactions may get.
+    allowed: &'static [SqlState],
+    /// Whether all transactions lock their rows in one order.
+    is_ordered: bool,
 }
 
 impl ScriptedClient {
     /// Creates the workload of one client.
     pub fn new(script: Script) -> Self {
-        Self { script, statements: Vec::new(), kept: String::new(), found: Rows::new() }
+        let (statements, kept, found, allowed) = Default::default();
+        Self { script, statements, kept, found, allowed, is_ordered: false }
+    }
+
+    /// Creates a client whose transactions may fail with these errors.
+    pub fn allowing(script: Script, allowed: &'static [SqlState]) -> Self {
+        Self { allowed, ..Self::new(script) }
+    }
+
+    /// Creates a client whose transactions run at READ COMMITTED, and must never get a deadlock.
+    pub fn ordered(script: Script) -> Self {
+        Self { is_ordered: true, ..Self::new(script) }
     }
 }
 
@@ -41,10 +57,8 @@ impl Work for ScriptedClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.statements = (self.script)(rng);
         if 1 < self.statements.len() || rng.chance(0.5) {
-            self.statements.insert(
-                0,
-                format!("SET TRANSACTION ISOLATION LEVEL {}", LEVELS[rng.below(3) as usize]),
-            );
+            let level = if self.is_ordered { 0 } else { rng.below(3) as usize };
+            self.statements.insert(0, format!("SET TRANSACTION ISOLATION LEVEL {}", LEVELS[level]));
         }
         self.statements.len() == 1
     }
@@ -63,6 +77,14 @@ impl Work for ScriptedClient {
         if fate == TxnOutcome::Committed && !found.is_empty() {
             history.wrong_answers.push(format!("{found:?} from {:?}, {span:?}", self.statements));
         }
+    }
+
+    fn allows(&self, error: &SqlError) -> bool {
+        self.allowed.contains(&error.state)
+    }
+
+    fn forbids(&self, error: &SqlError) -> bool {
+        self.is_ordered && error.state == sqlstate::DEADLOCK_DETECTED
     }
 
     fn pause_max(&self) -> Option<Duration> {

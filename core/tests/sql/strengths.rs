@@ -37,6 +37,41 @@ fn row_locks_exclude_each_other_as_in_postgresql() {
 }
 
 #[test]
+fn rollback_to_restores_the_weaker_mode_of_a_row_lock() {
+    let (mut world, one, two, _) = world();
+    let admits = |world: &mut World, mode: &str| {
+        !world
+            .query(&two, &format!("select from t where a = 1 for {mode} nowait"))
+            .contains("55P03")
+    };
+    world.query(&one, "begin; select from t where a = 1 for key share; savepoint first");
+    world.query(&one, "select from t where a = 1 for share; savepoint second");
+    for change in ["update t set b = 0 where a = 1", "delete from t where a = 1"] {
+        world.query(&one, change);
+        assert!(!admits(&mut world, "share"));
+        world.query(&one, "rollback to second");
+        assert!(admits(&mut world, "share") && !admits(&mut world, "no key update"));
+    }
+    world.query(&one, "rollback to first");
+    assert!(admits(&mut world, "no key update") && !admits(&mut world, "update"));
+    // The commit does not check a lock that was taken, made stronger and released.
+    world.query(&one, "select from t where a = 2 for share; delete from t where a = 2");
+    world.query(&one, "rollback to first; set local transaction_retry = off");
+    assert_eq!(world.query(&two, "delete from t where a = 2"), "DELETE 1\n");
+    assert_eq!(world.query(&one, "insert into t values (3); commit"), "INSERT 0 1\nCOMMIT\n");
+}
+
+#[test]
+fn a_row_lock_waits_only_for_holders() {
+    let (mut world, one, two, three) = world();
+    world.query(&one, "begin; select from t where a = 1 for share");
+    send_waiting(&mut world, &two, "delete from t where a = 1");
+    assert_eq!(world.query(&three, "select a from t where a = 1 for share"), "1\nSELECT 1\n");
+    world.query(&one, "commit");
+    assert_eq!(new_replies(&mut world, &two), "DELETE 1\n");
+}
+
+#[test]
 fn a_key_share_lock_delays_only_changes_of_keys() {
     for (sql, waits) in [
         ("update t set b = b + 1 where a = 1", false),

@@ -47,6 +47,27 @@ struct Holder {
     token: LockToken,
     /// Whether only queries have asked for the lock, so that the row is not written.
     only_reads: bool,
+    /// The weaker modes that it had before and their tokens, the oldest one first. A rollback to a savepoint returns to them.
+    earlier: Vec<(LockMode, LockToken)>,
+}
+
+impl Holder {
+    /// Returns each mode that was granted and its token, the oldest one first.
+    fn grants(&self) -> impl Iterator<Item = (LockMode, LockToken)> {
+        self.earlier.iter().copied().chain([(self.mode, self.token)])
+    }
+
+    /// Returns the token that shows since when the key is locked.
+    fn first_token(&self) -> LockToken {
+        self.earlier.first().map_or(self.token, |(_, token)| *token)
+    }
+
+    /// Returns to the previous mode for as long as `is_undone` holds for that mode and the present token.
+    fn step_back(&mut self, is_undone: impl Fn(LockMode, LockToken) -> bool) {
+        while let Some(previous) = self.earlier.pop_if(|(mode, _)| is_undone(*mode, self.token)) {
+            (self.mode, self.token) = previous;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -66,6 +87,8 @@ struct Entry {
 #[derive(Debug, Default)]
 struct Held {
     keys: Vec<Key>,
+    /// The keys whose locks have got a stronger mode, in the order of the new tokens.
+    strengthened: Vec<(LockToken, Key)>,
     at: Mono,
 }
 
@@ -290,21 +313,32 @@ impl LockTable {
     fn grant(&mut self, txn: TxnId, key: &Key, mode: LockMode) -> LockToken {
         self.next += 1;
         let token = LockToken { term: self.term, number: self.next };
+        self.add_grant(txn, key, mode, token);
+        token
+    }
+
+    /// Adds a holder, or gives it a stronger mode. That mode has a token of its own, so a commit notices if it was lost.
+    fn add_grant(&mut self, txn: TxnId, key: &Key, mode: LockMode, token: LockToken) {
         let entry = self.locks.entry(key.clone()).or_default();
+        let held = self.held.entry(txn).or_default();
+        held.at = self.now;
         match entry.holders.iter_mut().find(|holder| holder.txn == txn) {
-            // The token shows since when the key is locked.
             Some(holder) => {
-                holder.mode = mode;
-                return holder.token;
+                holder.earlier.push((holder.mode, holder.token));
+                (holder.mode, holder.token) = (mode, token);
+                held.strengthened.push((token, key.clone()));
             }
             None => {
-                entry.holders.push(Holder { txn, mode, token, only_reads: false });
-                let held = self.held.entry(txn).or_default();
+                entry.holders.push(Holder {
+                    txn,
+                    mode,
+                    token,
+                    only_reads: false,
+                    earlier: Vec::new(),
+                });
                 held.keys.push(key.clone());
-                held.at = self.now;
             }
         }
-        token
     }
 
     /// Grants the lock to the waiters that nothing before them excludes.
@@ -441,7 +475,7 @@ impl LockTable {
     /// Whether a transaction still holds the lock with this token.
     pub fn holds(&self, txn: TxnId, key: &Key, token: LockToken) -> bool {
         let holder = self.locks.get(key).and_then(|entry| entry.holder(txn));
-        holder.is_some_and(|holder| holder.token == token)
+        holder.is_some_and(|holder| holder.grants().any(|(_, granted)| granted == token))
     }
 
     /// Returns the number of keys that are locked or waited for.

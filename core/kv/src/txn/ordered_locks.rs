@@ -309,6 +309,7 @@ impl Transaction {
             };
             lock.mode = mode;
             surplus.entry(lock.shard).or_default().push((key.clone(), mode, lock.token));
+            lock.token = lock.earlier_token;
             if mode == LockMode::None {
                 locked.remove(&key);
             }

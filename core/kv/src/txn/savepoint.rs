@@ -45,7 +45,7 @@ pub(super) struct Savepoints {
     /// The number of requests that may have taken locks.
     lock_requests: u64,
     last_locks: LastLocks,
-    /// Locks that were lost with their leader and taken again since the first savepoint.
+    /// Locks that have got a stronger mode since the first savepoint, or were lost with their leader and taken again.
     replaced: Vec<(Key, Locked)>,
 }
 
@@ -95,6 +95,8 @@ impl State {
             if old.mode.covers(lock.mode) {
                 lock.mode = old.mode;
             }
+            lock.earlier_token =
+                if old.token == lock.token { old.earlier_token } else { old.token };
             lock.only_reads &= old.only_reads;
         }
         let savepoints = &mut self.savepoints;
@@ -219,8 +221,8 @@ impl Transaction {
             // The tokens of a shard ascend. So a lock with a token above `last` was taken after the savepoint.
             locked_tables.truncate(start.locked_tables);
             locked_tables.definitions.take_if(|lock| last(&SYSTEM_SHARD) < lock.token);
-            locked.retain(|_, lock| lock.token <= last(&lock.shard));
             locked.extend(savepoints.replaced.drain(start.replaced..).rev());
+            locked.retain(|_, lock| lock.token <= last(&lock.shard));
             savepoints.last_locks.clone_from(&start.last_locks);
             self.successors(&*lock_shards).iter().map(|shard| (*shard, last(shard))).collect()
         };

@@ -71,6 +71,8 @@ pub(super) struct Locked {
     pub(super) shard: ShardId,
     pub(super) index_ref: IndexRef,
     pub(super) token: LockToken,
+    /// The token that it had before its mode last became stronger.
+    pub(super) earlier_token: LockToken,
     pub(super) seen: Option<Timestamp>,
     pub(super) purpose: Purpose,
     /// The timestamp up to which `seen` was the newest version when the key was locked.
@@ -91,7 +93,17 @@ impl Locked {
     ) -> Self {
         let purpose = Purpose::Row;
         let valid_to = Timestamp::ZERO;
-        Self { shard, index_ref, token, seen, purpose, valid_to, mode, only_reads: false }
+        Self {
+            shard,
+            index_ref,
+            token,
+            earlier_token: token,
+            seen,
+            purpose,
+            valid_to,
+            mode,
+            only_reads: false,
+        }
     }
 
     /// Whether the mode excludes all writers.

@@ -48,6 +48,7 @@ impl LockTable {
         if mode != LockMode::None {
             let is_stronger = |holder: &&mut Holder| holder.txn == txn && !mode.covers(holder.mode);
             if let Some(holder) = entry.holders.iter_mut().find(is_stronger) {
+                holder.step_back(|previous, _| previous.covers(mode));
                 holder.mode = mode;
             }
         } else {

@@ -10,7 +10,7 @@ use shardforge_base::time::Mono;
 /// Upper bound for the encoded size of a lock without its key.
 const LOCK_BYTES: usize = 48;
 
-/// The locks of each transaction, in the order in which it has taken them.
+/// The locks of each transaction, in the order in which it has taken them. A later item of a key is a stronger mode.
 pub type GrantedLocks = Vec<(TxnId, Vec<(Key, LockMode, LockToken)>)>;
 
 impl LockTable {
@@ -20,31 +20,25 @@ impl LockTable {
         if knob::handover_bytes_max() < keys.map(|key| key.0.len() + LOCK_BYTES).sum() {
             return Vec::new();
         }
-        let of = |txn: TxnId, key: &Key| {
-            let holder = self.locks.get(key)?.holder(txn)?;
-            Some((key.clone(), holder.mode, holder.token))
+        let of = |txn: TxnId, keys: &[Key]| {
+            let mut grants = Vec::with_capacity(keys.len());
+            for key in keys {
+                let holder = self.locks.get(key).and_then(|entry| entry.holder(txn));
+                let of_key = holder.into_iter().flat_map(Holder::grants);
+                grants.extend(of_key.map(|(mode, token)| (key.clone(), mode, token)));
+            }
+            grants.sort_by_key(|(_, _, token)| *token);
+            grants
         };
-        let held = self
-            .held
-            .iter()
-            .map(|(txn, held)| (*txn, held.keys.iter().filter_map(|key| of(*txn, key)).collect()));
-        held.collect()
+        self.held.iter().map(|(txn, held)| (*txn, of(*txn, &held.keys))).collect()
     }
 
     /// Adds the locks of the previous leader to an empty table. They keep their tokens.
     pub fn import(&mut self, locks: GrantedLocks, now: Mono) {
         self.now = now;
         for (txn, locks) in locks {
-            let held = self.held.entry(txn).or_default();
-            held.at = now;
             for (key, mode, token) in locks {
-                held.keys.push(key.clone());
-                self.locks.entry(key).or_default().holders.push(Holder {
-                    txn,
-                    mode,
-                    token,
-                    only_reads: false,
-                });
+                self.add_grant(txn, &key, mode, token);
             }
         }
     }

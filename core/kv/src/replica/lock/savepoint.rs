@@ -31,7 +31,7 @@ impl LockTable {
     /// Releases the locks of a transaction on these keys, unless their token is at most `kept`.
     pub fn release_some(&mut self, txn: TxnId, keys: &[Key], kept: LockToken) {
         let Some(held) = self.held.get_mut(&txn) else { return };
-        let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.token);
+        let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.first_token());
         let released: KeyedSet<&Key> = keys.iter().filter(|key| Some(kept) < token(key)).collect();
         let Some(first) = released.iter().map(|key| token(key)).min() else { return };
         let from = held.keys.partition_point(|key| token(key) < first);
@@ -41,7 +41,7 @@ impl LockTable {
     }
 
     /// Releases the locks of a running transaction that it took after the one with the token `since`. A lock that was
-    /// held before and has a stronger mode now is kept.
+    /// held before returns to the mode that it had then.
     pub fn release_since(&mut self, txn: TxnId, since: LockToken) {
         self.elsewhere.remove(&txn);
         if let Some(sender) = self.stop_waiting(txn) {
@@ -49,10 +49,20 @@ impl LockTable {
         }
         let Some(held) = self.held.get_mut(&txn) else { return };
         // The keys are in the order in which they were locked.
-        let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.token);
+        let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.first_token());
         let kept = held.keys.partition_point(|key| token(key) <= Some(since));
         let keys = held.keys.split_off(kept);
+        let kept = held.strengthened.partition_point(|(token, _)| *token <= since);
+        let strengthened = held.strengthened.split_off(kept);
         self.remove_holder(txn, keys);
+        for (_, key) in strengthened {
+            let mut holders =
+                self.locks.get_mut(&key).into_iter().flat_map(|entry| &mut entry.holders);
+            if let Some(holder) = holders.find(|holder| holder.txn == txn) {
+                holder.step_back(|_, token| since < token);
+                self.grant_waiters(&key);
+            }
+        }
     }
 
     fn remove_holder(&mut self, txn: TxnId, keys: Vec<Key>) {

@@ -106,9 +106,12 @@ fn a_transaction_can_release_its_later_locks() {
     assert!(granted(request(&mut table, 1, 0, Exclusive)), "a stronger mode of an earlier lock");
     assert!(granted(request(&mut table, 1, 2, Exclusive)));
     let mut two = wait(request(&mut table, 2, 2, Exclusive));
-    let mut three = wait(request(&mut table, 3, 0, Shared));
+    let mut four = wait(request(&mut table, 4, 0, Shared));
+    let mut three = wait(request(&mut table, 3, 0, Exclusive));
     table.release_since(txn(1).id, last);
     assert!(matches!((&mut two).now_or_never(), Some(Ok(Ok(_)))));
+    assert!(matches!((&mut four).now_or_never(), Some(Ok(Ok(_)))), "the mode is still stronger");
+    table.release(txn(4).id);
     assert_eq!((&mut three).now_or_never(), None, "an earlier lock was released");
     let mut one = wait(request(&mut table, 1, 2, Exclusive));
     table.release_since(txn(1).id, last);

@@ -1,24 +1,29 @@
 //! INSERT … ON CONFLICT.
 //!
-//! The rows are processed in batches. A batch first reads the keys of the unique indexes without locks. Keys without a
-//! row are then locked, so that no other transaction can insert them, and DO UPDATE locks the existing rows. All locks
-//! return the newest versions. If they differ from what was read, the batch looks again: at READ COMMITTED with locks
-//! only, at the other levels at a later timestamp. So at READ COMMITTED a row that another session has inserted
-//! meanwhile is updated or skipped, and never a duplicate.
+//! The rows are processed in their order. The keys of a row in the unique indexes are locked if they have no row, so that no
+//! other transaction can insert them. An existing row is locked only for DO UPDATE; DO NOTHING just waits for its writer.
+//! All these requests return the newest versions. So at READ COMMITTED a row that another session has inserted meanwhile is
+//! updated or skipped, and never a duplicate.
+//!
+//! # Invariants
+//!
+//! * A batch tries the locks of all its rows at once. It waits only for its first row, and has no new lock meanwhile.
+//! * A key that gets no row keeps no lock.
 //!
 //! # Source
 //!
 //! PostgreSQL 15: `ExecOnConflictUpdate` and "speculative insertion". It inserts a row first and removes it again if
 //! there is another one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use crate::build::build;
 use crate::constraints::assigned_columns;
 use crate::dml::{Changed, hiding_view, key_columns};
+use crate::exclusion::{WAITS_MAX, is_excluded};
 use crate::partition::changed_in_use;
-use crate::row_id::{LOOKS_MAX, OldRow, changed_too_often};
+use crate::row_id::{OldRow, changed_too_often};
 use crate::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use crate::stored_row::decoded;
 use crate::subquery::Subqueries;
@@ -27,16 +32,21 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
-use shardforge_base::timestamp::Timestamp;
-use shardforge_kv::replica::request::LockMode;
+use shardforge_base::routing::Route;
+use shardforge_kv::replica::request::{LockMode, LockTarget};
+use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::{CommandNumber, Isolation, Locking};
+use shardforge_kv::txn::ordered_locks::{KeyLock, LockOutcome, LockScope};
+use shardforge_kv::txn::types::{CommandNumber, Found, Isolation, LockWait, Locking};
 use shardforge_planner::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan, RowOutput};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::{Datum, Row};
 
 /// Estimated memory of a written key in bytes, beyond its content.
 const KEY_BYTES: usize = 64;
+
+const NOT_IN_SNAPSHOT: TxnError =
+    TxnError::Serialization("a row changed after the snapshot of the transaction");
 
 /// Inserts the rows of a plan, except duplicates.
 pub(crate) async fn insert(
@@ -59,8 +69,32 @@ pub(crate) async fn insert(
 /// The row that prevents an insert.
 type Existing = Rc<OldRow>;
 
-/// Keys by the position of their index.
-type Wanted = BTreeMap<usize, BTreeMap<Key, u16>>;
+/// Locks that were just taken, each with the mode that the transaction had before.
+type NewLocks = Vec<(Key, LockMode)>;
+
+/// A row that is proposed for insertion.
+struct Proposal {
+    row: Row,
+    /// Its keys in the unique indexes, with the positions of these.
+    keys: Vec<(usize, KeyLock)>,
+}
+
+/// What the locks of a proposed row have found.
+#[derive(Default)]
+struct Lookup {
+    /// The outcomes of its first keys. Only the last one can have a row.
+    outcomes: Vec<LockOutcome>,
+    /// That row, if it is locked for DO UPDATE.
+    existing: Option<Existing>,
+    locks: NewLocks,
+}
+
+impl Lookup {
+    /// Returns the number of the key that has a row, and its entry.
+    fn taken(&self) -> Option<(usize, &Found)> {
+        Some((self.outcomes.len().checked_sub(1)?, self.outcomes.last()?.found()?))
+    }
+}
 
 /// A running INSERT … ON CONFLICT.
 struct Upsert<'a> {
@@ -77,6 +111,8 @@ struct Upsert<'a> {
     subqueries: Subqueries,
     /// The lock for rows to be updated. A change of a key needs a stronger one.
     lock: LockMode,
+    /// The columns of keys that DO UPDATE or its triggers can change.
+    key_columns: Vec<usize>,
     /// Keys that the statement has written, and whether they have a row now.
     written_keys: BTreeMap<Key, bool>,
 }
@@ -86,12 +122,14 @@ impl<'a> Upsert<'a> {
         let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
         let (indexes, exclusions): (Vec<usize>, _) =
             plan.indexes.iter().partition(|at| access.descriptor.indexes[**at].unique);
-        writer.set_locked_keys(&indexes);
+        writer.set_locked_keys(&plan.indexes);
         writer.refuse_moves();
         let update = plan.update.as_ref();
-        let changes_key = update.is_some_and(|update| {
-            !key_columns(&access, &update.assignments, &run.context).is_empty()
-        });
+        // As in PostgreSQL, the mode depends on the columns of SET and not on their values.
+        let assignments = update.map_or(&[][..], |update| &update.assignments);
+        let key_columns =
+            update.map(|_| key_columns(&access, assignments, &run.context)).unwrap_or_default();
+        let changes_key = assignments.iter().any(|(at, _)| key_columns.contains(at));
         let lock = if changes_key { LockMode::Exclusive } else { LockMode::NoKeyExclusive };
         let subqueries =
             update.map(|update| Subqueries::new(&update.subqueries)).unwrap_or_default();
@@ -105,6 +143,7 @@ impl<'a> Upsert<'a> {
             writer,
             subqueries,
             lock,
+            key_columns,
             written_keys: BTreeMap::new(),
         }
     }
@@ -168,8 +207,8 @@ impl<'a> Upsert<'a> {
                 .collect::<Option<_>>()
                 .ok_or_else(changed_in_use)?,
         };
+        self.writer.set_locked_keys(&all);
         (self.indexes, self.exclusions) = all.into_iter().partition(|at| table.indexes[*at].unique);
-        self.writer.set_locked_keys(&self.indexes);
         self.access = part;
         Ok(())
     }
@@ -186,42 +225,90 @@ impl<'a> Upsert<'a> {
             self.writer.finish().await?;
             self.written_keys.clear();
         }
-        let mut wanted = Wanted::new();
-        for row in &rows {
-            self.writer.check(privilege::INSERT, row).await?;
-            for at in &self.indexes {
-                if let Some((key, hash)) = self.key(*at, row).await?
-                    && !self.written_keys.contains_key(&key)
-                {
-                    wanted.entry(*at).or_default().insert(key, hash);
+        // The error of a row comes after the waits and errors of the rows before it.
+        let mut proposals = VecDeque::with_capacity(rows.len());
+        let mut failure = Ok(());
+        for row in rows {
+            match self.propose(row).await {
+                Ok(proposal) => proposals.push_back(proposal),
+                Err(error) => {
+                    failure = Err(error);
+                    break;
                 }
             }
         }
-        let existing = self.existing(&wanted).await?;
-        for row in rows {
-            if let Some((mut row, old)) = self.add_row(row, &existing).await? {
+
+        // Each round locks and writes the rows up to the first one that must wait.
+        let mut waits = 0;
+        while !proposals.is_empty() {
+            let count = if self.exclusions.is_empty() { proposals.len() } else { 1 };
+            let mut lookups = self.look_up(&proposals.make_contiguous()[..count]).await?;
+            let mut is_skipped = false;
+            if let Some(lookup) = lookups
+                .first_mut()
+                .filter(|first| !self.exclusions.is_empty() && first.taken().is_none())
+            {
+                match Box::pin(self.is_excluded(&proposals[0].row, &mut lookup.locks)).await? {
+                    Some(is_excluded) => is_skipped = is_excluded,
+                    None => lookups.clear(),
+                }
+            }
+            waits = if lookups.is_empty() { waits + 1 } else { 0 };
+            if WAITS_MAX < waits {
+                return Err(changed_too_often());
+            }
+            let mut unused = NewLocks::new();
+            for (proposal, lookup) in proposals.drain(..lookups.len()).zip(lookups) {
+                let written =
+                    if is_skipped { None } else { self.add_row(proposal, &lookup).await? };
+                // DO UPDATE keeps the lock of a row that it does not change.
+                if written.is_none() && lookup.existing.is_none() {
+                    unused.extend(lookup.locks);
+                }
+                let Some((mut row, old)) = written else { continue };
                 // `RETURNING xmax` reads this further column, which is true for an updated row.
                 row.extend(returning.map(|_| Datum::Bool(old.is_some())));
                 let old = old.as_ref().map(|old_row| (&old_row.values[..], old_row.stamp));
                 changed.add(returning, &row, (old, Some(self.writer.last_stamp)), self.run).await?;
             }
+            unused.retain(|(key, _)| !self.written_keys.contains_key(key));
+            self.unlock(unused).await;
+            if !proposals.is_empty() {
+                // These rows lock their other unique keys before the next one waits.
+                self.writer.finish().await?;
+            }
         }
-        Ok(())
+        failure
+    }
+
+    /// Checks a row, and computes its keys.
+    async fn propose(&mut self, row: Row) -> Result<Proposal, SqlError> {
+        self.writer.check(privilege::INSERT, &row).await?;
+        let mut keys = Vec::with_capacity(self.indexes.len());
+        for at in &self.indexes {
+            let Some((key, hash)) = self.key(*at, &row).await? else { continue };
+            let index_ref = self.access.index_ref(self.access.descriptor.indexes[*at].id);
+            let target = LockTarget::Vacancy;
+            keys.push((*at, KeyLock { index_ref, key, hash, mode: LockMode::Exclusive, target }));
+        }
+        Ok(Proposal { row, keys })
     }
 
     /// Inserts a row or updates the existing one. Returns the written row, if there is one, and the one that it replaces.
     async fn add_row(
         &mut self,
-        row: Row,
-        existing: &BTreeMap<Key, Option<Existing>>,
+        proposal: Proposal,
+        lookup: &Lookup,
     ) -> Result<Option<(Row, Option<Existing>)>, SqlError> {
-        for at in &self.indexes {
-            let Some((key, _)) = self.key(*at, &row).await? else { continue };
+        let Proposal { row, keys } = proposal;
+        for (number, (_, lock)) in keys.iter().enumerate() {
             // A key without a row is no conflict. `found` is `None` if this statement has written the row, and for DO NOTHING.
-            let found = match (self.written_keys.get(&key), existing.get(&key)) {
-                (Some(false), _) | (None, None) => continue,
-                (Some(true), _) => None,
-                (None, Some(found)) => found.as_ref(),
+            let found = match self.written_keys.get(&lock.key) {
+                Some(true) => None,
+                None if lookup.taken().is_some_and(|(taken, _)| taken == number) => {
+                    lookup.existing.as_ref()
+                }
+                Some(false) | None => continue,
             };
             return match (&self.plan.update, found) {
                 (None, _) => Ok(None),
@@ -237,16 +324,17 @@ impl<'a> Upsert<'a> {
                 }
             };
         }
-        if !self.exclusions.is_empty() && Box::pin(self.is_excluded(&row)).await? {
-            return Ok(None);
-        }
         self.writer.insert(&row).await?;
         self.note(&row, true).await?;
         Ok(Some((row, None)))
     }
 
-    /// Whether a row would violate one of the exclusion constraints.
-    async fn is_excluded(&mut self, row: &Row) -> Result<bool, SqlError> {
+    /// Whether a row would violate one of the exclusion constraints. Returns `None` after a wait, without the `locks`.
+    async fn is_excluded(
+        &mut self,
+        row: &Row,
+        locks: &mut NewLocks,
+    ) -> Result<Option<bool>, SqlError> {
         self.writer.finish().await?; // the earlier rows of the statement count, too
         let table = &self.access.descriptor;
         let context = &self.run.context;
@@ -261,13 +349,14 @@ impl<'a> Upsert<'a> {
                 converted_row.as_ref().unwrap_or(row),
             )
             .await?;
-            if let Some(values) = values.filter(|all| !all.iter().any(Datum::is_null))
-                && super::exclusion::is_excluded(&self.access, index, &values, context).await?
-            {
-                return Ok(true);
+            if let Some(values) = values.filter(|all| !all.iter().any(Datum::is_null)) {
+                let result = is_excluded(&self.access, index, values, locks, context).await?;
+                if result != Some(false) {
+                    return Ok(result);
+                }
             }
         }
-        Ok(false)
+        Ok(Some(false))
     }
 
     /// Whether a row was written before the statement began, and not by one of its routines or of its changes in WITH.
@@ -327,6 +416,15 @@ impl<'a> Upsert<'a> {
         {
             return Ok(None);
         }
+        if self.lock != LockMode::Exclusive
+            && self.key_columns.iter().any(|at| old.values[*at] != new[*at])
+        {
+            let context = &self.run.context;
+            let locking = Locking { mode: LockMode::Exclusive, wait: context.facts.wait };
+            let keys = vec![old.key.clone()];
+            Box::pin(self.access.lock(&context.open.txn, keys, locking, CommandNumber::NEWEST))
+                .await?;
+        }
 
         self.writer.update(old, &new).await?;
         self.note(&old.values, false).await?;
@@ -359,113 +457,179 @@ impl<'a> Upsert<'a> {
         Ok(values.and_then(|values| self.access.unique_key(index, &values)))
     }
 
-    /// Returns the keys that have a row, with the row if it will be updated. Locks the rows to be updated, and the other
-    /// keys.
-    async fn existing(&self, wanted: &Wanted) -> Result<BTreeMap<Key, Option<Existing>>, SqlError> {
-        let mut changed = BTreeSet::new();
-        for _ in 0..LOOKS_MAX {
-            let mark = self.run.context.open.txn.mark_reads();
-            let keys = self.taken_keys(wanted, &changed).await?;
-            if let Some(keys) = keys
-                && let Some(rows) = self.lock_rows(keys, &mut changed).await?
-            {
-                return Ok(rows);
-            }
-            if self.run.context.open.isolation != Isolation::ReadCommitted {
-                self.run.context.open.txn.look_again(mark).await?;
-            }
-        }
-        Err(changed_too_often())
-    }
+    /// Takes the locks of the first rows, and returns what they have found. The result is empty if the first row must be
+    /// looked up again after a wait.
+    async fn look_up(&self, proposals: &[Proposal]) -> Result<Vec<Lookup>, SqlError> {
+        let txn = &self.run.context.open.txn;
+        let mut lookups = self.lock_keys(proposals).await?;
 
-    /// Returns the keys that have a row, with the key of the row and the position of the index. Locks the others. `changed`
-    /// are keys whose rows have changed since the statement began. Returns `None` if a key has got a row that the
-    /// transaction does not see.
-    async fn taken_keys(
-        &self,
-        wanted: &Wanted,
-        changed: &BTreeSet<Key>,
-    ) -> Result<Option<BTreeMap<Key, (usize, Key)>>, SqlError> {
-        let open = &self.run.context.open;
-        let wait = self.run.context.facts.wait;
-        let mut taken = BTreeMap::new();
-        for (at, keys) in wanted {
+        // An entry of a unique index does not show that its row is being written, so DO NOTHING asks for that row too.
+        let mut rows = Vec::new();
+        let mut places = Vec::new();
+        for (place, (proposal, lookup)) in proposals.iter().zip(&lookups).enumerate() {
+            let Some((number, entry)) = lookup.taken() else { continue };
+            let (at, lock) = &proposal.keys[number];
             let index = &self.access.descriptor.indexes[*at];
-            let index_ref = self.access.index_ref(index.id);
-            let routed = keys.iter().map(|(key, hash)| (key.clone(), *hash));
-            let (mut free, read): (Vec<RoutedKey>, Vec<_>) =
-                routed.partition(|(key, _)| changed.contains(key));
-            let found = open.txn.get_routed(index_ref, &read, LockMode::None, wait).await?;
-            for (key, found) in read.into_iter().zip(found) {
-                match found {
-                    Some(found) => {
-                        taken.insert(key.0, (*at, self.access.row_of_unique(index, &found)));
-                    }
-                    None => free.push(key),
-                }
-            }
-            let found = open.txn.get_routed(index_ref, &free, LockMode::Exclusive, wait).await?;
-            for ((key, _), found) in free.into_iter().zip(found) {
-                let Some(found) = found else { continue };
-                if !self.is_visible(found.version) {
-                    return Ok(None);
-                }
-                taken.insert(key, (*at, self.access.row_of_unique(index, &found)));
-            }
-        }
-        Ok(Some(taken))
-    }
-
-    /// Locks the rows that DO UPDATE changes. Returns `None` if a row has changed and no longer has its key, or if the
-    /// transaction does not see its newest version.
-    async fn lock_rows(
-        &self,
-        taken: BTreeMap<Key, (usize, Key)>,
-        changed: &mut BTreeSet<Key>,
-    ) -> Result<Option<BTreeMap<Key, Option<Existing>>>, SqlError> {
-        // DO NOTHING needs no locks.
-        if self.plan.update.is_none() || taken.is_empty() {
-            return Ok(Some(taken.into_keys().map(|key| (key, None)).collect()));
-        }
-        let rows: Vec<Key> = taken.values().map(|(_, row)| row.clone()).collect();
-        let locking = Locking { mode: self.lock, wait: self.run.context.facts.wait };
-        let newest = self
-            .access
-            .lock(&self.run.context.open.txn, rows, locking, CommandNumber::NEWEST)
-            .await?;
-
-        // Each locked row must still be visible and have its key. Add the other keys to `changed`.
-        let mut existing = BTreeMap::new();
-        let mut is_same = true;
-        for ((key, (at, _)), found) in taken.into_iter().zip(newest) {
-            let row = match found {
-                Some(found) if self.is_visible(found.version) => {
-                    let row =
-                        decoded(self.row_form(), found, CommandNumber::NEWEST, &self.run.context)
-                            .await?;
-                    let has_key =
-                        self.key(at, &row.values).await?.is_some_and(|(now, _)| now == key);
-                    has_key.then_some(row)
-                }
-                _ => None, // deleted, or not visible
+            let (mode, target) = match self.plan.update {
+                _ if self.written_keys.contains_key(&lock.key) => continue,
+                Some(_) => (self.lock, LockTarget::Key),
+                None if index.primary => continue,
+                None => (lock.mode, lock.target),
             };
-            match row {
-                Some(row) => {
-                    existing.insert(key, Some(Rc::new(row)));
-                }
-                None => {
-                    changed.insert(key);
-                    is_same = false;
+            let (key, hash) =
+                self.access.routed(vec![self.access.row_of_unique(index, entry)])?.swap_remove(0);
+            rows.push(KeyLock { index_ref: self.access.rows(), key, hash, mode, target });
+            places.push(place);
+        }
+        let may_wait =
+            places.first() == Some(&0) && lookups.iter().all(|lookup| lookup.locks.is_empty());
+        let mut locked = self.lock(&rows, may_wait).await?;
+        if locked.is_empty() && places.first() == Some(&0) {
+            self.unlock(Vec::from_iter(
+                lookups.iter_mut().flat_map(|lookup| lookup.locks.drain(..)),
+            ))
+            .await;
+            lookups.truncate(1);
+            locked = self.lock(&rows[..1], true).await?;
+        }
+
+        // The usable rows end before one that is busy or has lost its key.
+        let mut count =
+            places.get(locked.len()).map_or(lookups.len(), |place| lookups.len().min(*place));
+        for ((outcome, new_lock), (place, lock)) in
+            locked.into_iter().zip(places.into_iter().zip(&rows))
+        {
+            let lookup = &mut lookups[place];
+            lookup.locks.extend(new_lock);
+            if place < count && !self.adopt(&proposals[place], lookup, lock, outcome).await? {
+                count = place;
+            }
+        }
+        let mut surplus = Vec::from_iter(lookups.drain(count..).flat_map(|lookup| lookup.locks));
+        surplus.retain(|lock| !lookups.iter().any(|lookup| lookup.locks.contains(lock)));
+        self.unlock(surplus).await;
+
+        for (proposal, lookup) in proposals.iter().zip(&lookups) {
+            for ((at, lock), outcome) in proposal.keys.iter().zip(&lookup.outcomes) {
+                // The lock of a row has returned a later version than that of its primary key.
+                if lookup.existing.is_none() || !self.access.descriptor.indexes[*at].primary {
+                    self.check_visible(outcome)?;
+                    txn.record_outcome(lock, outcome).await?;
                 }
             }
         }
-        Ok(is_same.then_some(existing))
+        Ok(lookups)
     }
 
-    /// Whether the transaction may use this version of a row. At READ COMMITTED it uses the newest one.
-    fn is_visible(&self, version: Option<Timestamp>) -> bool {
+    /// Locks the keys of the first rows, unless they have a row. The result is empty after a wait for a later key of the first row.
+    async fn lock_keys(&self, proposals: &[Proposal]) -> Result<Vec<Lookup>, SqlError> {
+        let keys = proposals.iter().flat_map(|proposal| &proposal.keys);
+        let keys = Vec::from_iter(keys.map(|(_, lock)| lock.clone()));
+        let mut locked = self.lock(&keys, true).await?.into_iter();
+        let mut lookups = Vec::with_capacity(proposals.len());
+        for proposal in proposals {
+            let mut lookup = Lookup::default();
+            for (outcome, new_lock) in locked.by_ref().take(proposal.keys.len()) {
+                lookup.locks.extend(new_lock);
+                if lookup.taken().is_none() {
+                    lookup.outcomes.push(outcome);
+                }
+            }
+            let Some((_, busy)) =
+                proposal.keys.get(lookup.outcomes.len()).filter(|_| lookup.taken().is_none())
+            else {
+                lookups.push(lookup);
+                continue;
+            };
+            lookup.locks.retain(|lock| !lookups.iter().any(|earlier| earlier.locks.contains(lock)));
+            self.unlock(lookup.locks).await;
+            if lookups.is_empty() {
+                let awaited = self.lock(std::slice::from_ref(busy), true).await?;
+                self.unlock(awaited.into_iter().filter_map(|(_, new_lock)| new_lock).collect())
+                    .await;
+            }
+            break;
+        }
+        Ok(lookups)
+    }
+
+    /// Returns the outcomes of the first locks. One that is taken comes with its key and its earlier mode.
+    async fn lock(
+        &self,
+        locks: &[KeyLock],
+        may_wait: bool,
+    ) -> Result<Vec<(LockOutcome, Option<(Key, LockMode)>)>, SqlError> {
+        if locks.is_empty() {
+            return Ok(Vec::new());
+        }
+        let txn = &self.run.context.open.txn;
+        let modes = Vec::from_iter(locks.iter().map(|lock| txn.held_mode(&lock.key)));
+        let wait = if may_wait { self.run.context.facts.wait } else { LockWait::No };
+        let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
+        let outcomes = match txn.lock_in_order(locks, scope).await {
+            Err(TxnError::LockTimeout) if !may_wait => Vec::new(),
+            outcomes => outcomes?,
+        };
+        let with_lock = |(outcome, (lock, mode)): (LockOutcome, (&KeyLock, LockMode))| {
+            (outcome, (txn.held_mode(&lock.key) != mode).then(|| (lock.key.clone(), mode)))
+        };
+        Ok(outcomes.into_iter().zip(locks.iter().zip(modes)).map(with_lock).collect())
+    }
+
+    async fn unlock(&self, locks: NewLocks) {
+        if !locks.is_empty() {
+            Box::pin(self.run.context.open.txn.unlock(locks)).await;
+        }
+    }
+
+    /// Adds the newest version of the conflicting row to a lookup. Returns `false` if it no longer has the key.
+    async fn adopt(
+        &self,
+        proposal: &Proposal,
+        lookup: &mut Lookup,
+        lock: &KeyLock,
+        outcome: LockOutcome,
+    ) -> Result<bool, SqlError> {
+        let context = &self.run.context;
+        let txn = &context.open.txn;
+        let is_update = self.plan.update.is_some();
+        let Some(found) = outcome.found().cloned() else {
+            return match is_update && context.open.isolation == Isolation::RepeatableRead {
+                true => Err(NOT_IN_SNAPSHOT.into()),
+                false => Ok(false),
+            };
+        };
+        let (at, wanted) = &proposal.keys[lookup.outcomes.len() - 1];
+        if !is_update {
+            if found.version <= Some(txn.read_timestamp()) {
+                return Ok(true);
+            }
+            let route = Route::Hash(wanted.hash);
+            let entry =
+                txn.await_writer(wanted.index_ref, route, wanted.key.clone(), LockWait::No).await;
+            let has_key =
+                entry.is_ok_and(|entry| entry.as_ref() == lookup.taken().map(|(_, entry)| entry));
+            return if has_key { self.check_visible(&outcome).map(|()| true) } else { Ok(false) };
+        }
+        self.check_visible(&outcome)?;
+        let row = decoded(self.row_form(), found, CommandNumber::NEWEST, context).await?;
+        let has_key = self.key(*at, &row.values).await?.is_some_and(|(key, _)| key == wanted.key);
+        if has_key {
+            txn.record_outcome(lock, &outcome).await?;
+            lookup.existing = Some(Rc::new(row));
+        }
+        Ok(has_key)
+    }
+
+    /// Fails with 40001 at REPEATABLE READ if a lock has found a row that is later than the snapshot.
+    fn check_visible(&self, outcome: &LockOutcome) -> Result<(), SqlError> {
         let open = &self.run.context.open;
-        open.isolation == Isolation::ReadCommitted
-            || version.is_none_or(|version| version <= open.txn.read_timestamp())
+        let is_later =
+            outcome.found().is_some_and(|found| Some(open.txn.read_timestamp()) < found.version);
+        if is_later && open.isolation == Isolation::RepeatableRead {
+            Err(NOT_IN_SNAPSHOT.into())
+        } else {
+            Ok(())
+        }
     }
 }

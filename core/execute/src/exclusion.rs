@@ -1,13 +1,14 @@
 //! Checks exclusion constraints and deferrable unique keys.
 //!
 //! Their indexes accept all entries. A *group* consists of the entries that agree in the first keys with the operator `=`.
-//! Only entries of one group can conflict. A transaction that has added an entry locks the key prefix of the group, and then
-//! reads the group at a new timestamp. So the second one of two such transactions waits for the first, and sees its entry.
-//! The lock is in the shard of the entry, and the commit fails if it was lost.
+//! Only entries of one group can conflict. A transaction claims its new entries, waits for the conflicting ones that others
+//! are writing, and then reads the group at a new timestamp. If it finds a conflict there, it waits for a writer of that row.
+//! See `docs/decisions/1340-claims-of-entries.md`.
 //!
 //! If the last operator is `&&` and all others are `=`, the ranges of a group are disjoint and sorted. Only the neighbours of the
 //! new entries are read then.
 
+use crate::row_id::changed_too_often;
 use crate::run::row_bytes;
 use bytes::Bytes;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -15,9 +16,10 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::claim::ClaimGroup;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::Isolation;
-use shardforge_kv::txn::types::{CommandNumber, ScanRequest};
+use shardforge_kv::txn::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::index::overlap_function;
 use shardforge_sql::context::bulk_keys::shown_key;
@@ -29,7 +31,8 @@ use shardforge_value::expr::{EvalContext, Expr, eval};
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::RangeValue;
 use shardforge_value::types::datetime::Zone;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// If so many keys beside a new entry contain no committed one, the whole side of its group is read.
 const NEIGHBOURS_MAX: usize = 16;
@@ -37,21 +40,28 @@ const NEIGHBOURS_MAX: usize = 16;
 /// The keys of an entry, and its reference to its row.
 type KeysAndRow = (Row, Bytes);
 
-/// Schedules the check of a new index entry, if it needs one.
-pub(crate) fn note_entry(
-    context: &ExecContext,
-    index: &IndexDescriptor,
-    key: &Key,
-) -> Result<(), SqlError> {
-    if !index.options.is_checked_later() {
-        return Ok(());
-    }
-    context
-        .references
-        .borrow_mut()
-        .keys_of(index.oid, context.facts.security())
-        .insert(key.clone());
-    context.charge(key.0.len() + 2 * size_of::<Key>())
+/// How often a check begins again after a wait.
+pub(crate) const WAITS_MAX: usize = 10_000;
+
+/// The new entries that are checked together.
+struct CheckedEntries<'a> {
+    /// The position of each new entry in the order of its statement.
+    positions: BTreeMap<&'a Key, usize>,
+    /// The positions to check. Later entries do not count yet.
+    range: Range<usize>,
+}
+
+/// What prevents a new entry.
+enum Obstacle {
+    /// An entry that another transaction is writing, and its hash.
+    Claimed(Key, u16),
+    /// An entry that is committed or of this transaction.
+    Stored(KeysAndRow),
+}
+
+/// Schedules the check of a new index entry for the end of its statement or transaction.
+pub(crate) fn note_entry(context: &ExecContext, index: &IndexDescriptor, key: Key) {
+    context.references.borrow_mut().keys_of(index.oid, context.facts.security()).insert(key);
 }
 
 /// The number of keys that define a group.
@@ -76,57 +86,207 @@ fn values(
     Ok((index.options.nulls_equal || !values.iter().any(Datum::is_null)).then_some(values))
 }
 
-/// Checks the entries that the transaction has added. Fails with 23P01 or 23505.
+/// Returns the entries that can conflict, with their keys. A rewrite of the table has checked those with another prefix.
+async fn decode_all<'k>(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    keys: Vec<&'k Key>,
+    context: &ExecContext,
+) -> Result<Vec<(&'k Key, Row)>, SqlError> {
+    let prefix = access.prefix(index.id);
+    let mut entries = Vec::new();
+    for key in keys.into_iter().filter(|key| key.0.starts_with(&prefix)) {
+        context.tick(1).await;
+        entries.extend(values(access, index, key)?.map(|values| (key, values)));
+    }
+    Ok(entries)
+}
+
+/// Checks the entries of a deferrable constraint or of a new table. Fails with 23P01 or 23505.
 pub(crate) async fn check_new(
     access: &TableAccess,
     index: &IndexDescriptor,
     new: &BTreeSet<Key>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    check_in_order(access, index, new.iter().collect(), context).await
+}
+
+/// Claims entries whose check is deferred, so that later entries of other transactions wait for them.
+pub(crate) async fn claim_deferred(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    keys: Vec<&Key>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let entries = decode_all(access, index, keys, context).await?;
+    claim(access, index, &entries, |key| context.open.txn.has_buffered(key), context)
+        .await
+        .map(drop)
+}
+
+/// Checks new entries that the transaction has got, with the result of a check of one after the other. Fails with 23P01 or 23505.
+pub(crate) async fn check_in_order(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    keys: Vec<&Key>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let txn = &context.open.txn;
-    let prefix = access.prefix(index.id);
-    let mut groups = BTreeSet::new();
-    // A rewrite of the table has checked the entries with another prefix.
-    for key in new.iter().filter(|key| key.0.starts_with(&prefix)) {
-        context.tick(1).await;
-        groups.extend(
-            values(access, index, key)?.map(|values| values[..group_width(index)].to_vec()),
-        );
-    }
-    for groups in Vec::from_iter(groups).chunks(limit::KEYS_READ_MAX) {
-        lock_groups(access, index, groups, context).await?;
-        let _view = txn.view_newest().await?;
-        for group in groups {
-            check_entries(access, index, group, Some(new), context).await?;
+    let entries = decode_all(access, index, keys, context).await?;
+    let positions = entries.iter().enumerate().map(|(at, (key, _))| (*key, at)).collect();
+    let mut checked = CheckedEntries { positions, range: 0..entries.len() };
+    let mut waits = 0;
+
+    // Check all entries at once. If there is an obstacle, halve the range until it has one entry.
+    while !checked.range.is_empty() {
+        let Range { start, end } = checked.range;
+        let some = &entries[start..end];
+        let unclaimed = some.iter().filter(|(key, _)| txn.held_mode(key) == LockMode::None);
+        let unclaimed = Vec::from_iter(unclaimed.map(|(key, _)| (Key::clone(key), LockMode::None)));
+        let Some((obstacle, error)) =
+            first_obstacle(access, index, some, &checked, context).await?
+        else {
+            checked.range = end..entries.len().min(end + 2 * some.len());
+            waits = 0;
+            continue;
+        };
+        if 1 < some.len() {
+            // The later rows of the statement do not exist yet, unless the constraint is deferrable.
+            if index.options.deferred.is_none() {
+                txn.unlock(unclaimed).await;
+            }
+            checked.range.end = start + some.len() / 2;
+            continue;
+        }
+        // A duplicate of a unique key comes first.
+        txn.check_buffered_inserts().await.map_err(|error| context.write_error(error))?;
+        let remains = remains_after_wait(access, index, &obstacle, context).await?;
+        if let Some(error) = error.filter(|_| remains) {
+            return Err(error);
+        }
+        waits += 1;
+        if WAITS_MAX < waits {
+            return Err(changed_too_often());
         }
     }
     Ok(())
 }
 
-/// Locks the key prefix of each group. A table whose storage this transaction has created has no other writers, and needs no locks.
-async fn lock_groups(
+/// Claims entries, and returns an obstacle of one of them. A stored one comes with its error.
+async fn first_obstacle(
     access: &TableAccess,
     index: &IndexDescriptor,
-    groups: &[Row],
+    entries: &[(&Key, Row)],
+    checked: &CheckedEntries<'_>,
     context: &ExecContext,
-) -> Result<(), SqlError> {
-    if !context.open.is_new(access.descriptor.id) {
-        let locks: Vec<_> = groups
-            .iter()
-            .map(|group| {
-                (access.index_prefix(index, group).into(), hash16(&group[..group.len().min(1)]))
-            })
-            .collect();
-        context
-            .open
-            .txn
-            .lock_removed(access.index_ref(index.id), &locks, context.facts.wait)
-            .await?;
+) -> Result<Option<(Obstacle, Option<SqlError>)>, SqlError> {
+    let txn = &context.open.txn;
+    // A spilled entry needs no claim, because other transactions find its provisional version.
+    if let Some(rival) = claim(access, index, entries, |key| txn.has_buffered(key), context).await?
+    {
+        // The row of a deferred check may be gone. The check of several entries is repeated with fewer.
+        let [(key, values)] = entries else { return Ok(Some((rival, None))) };
+        let group = &values[..group_width(index)];
+        let entry = request(access, index, group, Span::point(Key::clone(key)), context);
+        let _view = txn.view_newest().await?;
+        let exists = scan_group(group, entry, context).await?.rows.iter().any(Found::is_own);
+        return Ok(exists.then_some((rival, None)));
     }
-    Ok(())
+    let _view = txn.view_newest().await?;
+    let groups =
+        BTreeSet::from_iter(entries.iter().map(|(_, values)| &values[..group_width(index)]));
+    for group in groups {
+        if let Some([new, old]) =
+            first_conflict(access, index, group, Some(checked), context).await?
+        {
+            let error = Box::pin(violation(access, index, [&new, &old], context)).await?;
+            return Ok(Some((Obstacle::Stored(old), Some(error))));
+        }
+    }
+    Ok(None)
 }
 
-/// Whether an entry conflicts with the keys of a new row, for ON CONFLICT. Their group stays locked.
+/// Claims the entries that `needs_claim` selects. Returns an entry of another transaction for which one of all must wait.
+/// A table whose storage this transaction has created has no other writers, and needs no claims.
+async fn claim(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    entries: &[(&Key, Row)],
+    needs_claim: impl Fn(&Key) -> bool,
+    context: &ExecContext,
+) -> Result<Option<Obstacle>, SqlError> {
+    if context.open.is_new(access.descriptor.id) {
+        return Ok(None);
+    }
+    let txn = &context.open.txn;
+    let width = group_width(index);
+    let mut by_group: BTreeMap<&[Datum], Vec<&(&Key, Row)>> = BTreeMap::new();
+    for entry in entries {
+        by_group.entry(&entry.1[..width]).or_default().push(entry);
+    }
+    let mut groups = Vec::from_iter(by_group.iter().map(|(group, entries)| ClaimGroup {
+        hash: group_hash(group),
+        span: Span::prefix(access.index_prefix(index, group).into()),
+        keys:
+            entries.iter().map(|(key, _)| Key::clone(key)).filter(|key| needs_claim(key)).collect(),
+    }));
+    let mut obstacle = None;
+    while !groups.is_empty() {
+        for (rival, token) in
+            txn.claim(access.index_ref(index.id), &mut groups, context.facts.wait).await?
+        {
+            let Some(other) = values(access, index, &rival)? else { continue };
+            for (key, values) in by_group.get(&other[..width]).into_iter().flatten() {
+                if obstacle.is_some() {
+                    break;
+                }
+                context.tick(1).await;
+                if conflicts(index, values, &other)? && txn.is_claimed_after(key, token) {
+                    obstacle = Some(Obstacle::Claimed(rival.clone(), group_hash(&other[..width])));
+                }
+            }
+        }
+    }
+    Ok(obstacle)
+}
+
+/// Returns the hash of the entries of a group.
+fn group_hash(group: &[Datum]) -> u16 {
+    hash16(&group[..group.len().min(1)])
+}
+
+/// Waits for the writer of an obstacle. Returns whether it is a stored entry that still exists.
+async fn remains_after_wait(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    obstacle: &Obstacle,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
+    match obstacle {
+        Obstacle::Claimed(key, hash) => {
+            txn.await_writer(access.index_ref(index.id), Route::Hash(*hash), key.clone(), wait)
+                .await?;
+            Ok(false)
+        }
+        Obstacle::Stored((values, row)) => {
+            let (key, hash) = access.routed(vec![access.row_key_of_entry(row)])?.swap_remove(0);
+            txn.await_writer(access.rows(), Route::Hash(hash), key, wait).await?;
+            let entry =
+                Span::prefix([&access.index_prefix(index, values), &row[..]].concat().into());
+            let group = &values[..group_width(index)];
+            let _view = txn.view_newest().await?;
+            let found =
+                scan_group(group, request(access, index, group, entry, context), context).await?;
+            Ok(!found.rows.is_empty())
+        }
+    }
+}
+
+/// Returns whether an entry conflicts with the keys of a proposed row, for ON CONFLICT. Adds the claim that it takes to
+/// `locks`. Returns `None` after a wait, for which it has given back all of `locks`.
 ///
 /// # Errors
 ///
@@ -134,30 +294,49 @@ async fn lock_groups(
 pub(crate) async fn is_excluded(
     access: &TableAccess,
     index: &IndexDescriptor,
-    new: &Row,
+    new: Row,
+    locks: &mut Vec<(Key, LockMode)>,
     context: &ExecContext,
-) -> Result<bool, SqlError> {
-    let group = &new[..group_width(index)];
-    lock_groups(access, index, &[group.to_vec()], context).await?;
-    let Some(key) = newest_conflict(access, index, new, context).await? else { return Ok(false) };
+) -> Result<Option<bool>, SqlError> {
+    let txn = &context.open.txn;
+    // The row has no key yet. So the claim has a key of its own, which begins as that of the entry.
+    let suffix = format!("{} {}", txn.id(), txn.write_count());
+    let key = Key::from([&access.index_prefix(index, &new), suffix.as_bytes()].concat());
+    locks.push((key.clone(), txn.held_mode(&key)));
+    let entries = [(&key, new)];
+    let new = &entries[0].1;
+    let obstacle = match claim(access, index, &entries, |_| true, context).await? {
+        None => newest_conflict(access, index, new, context).await?,
+        rival => rival,
+    };
+    let Some(obstacle) = obstacle else { return Ok(Some(false)) };
+    txn.unlock(std::mem::take(locks)).await;
+    let remains = remains_after_wait(access, index, &obstacle, context).await?;
+    let (true, Obstacle::Stored((old, _))) = (remains, obstacle) else { return Ok(None) };
     // The commit validates this read, unlike those at a new timestamp.
-    let again = request(access, index, group, Span::point(key), context);
-    if context.open.isolation != Isolation::ReadCommitted
-        && context.open.txn.scan(again).await?.rows.is_empty()
+    let again = request(
+        access,
+        index,
+        &old,
+        Span::prefix(access.index_prefix(index, &old).into()),
+        context,
+    );
+    if context.open.isolation != Isolation::ReadCommitted && txn.scan(again).await?.rows.is_empty()
     {
         return Err(TxnError::Serialization("a conflicting row is newer than the snapshot").into());
     }
-    Ok(true)
+    Ok(Some(true))
 }
 
-/// Returns the key of an entry that conflicts with `new` at a new timestamp.
+/// Returns a stored entry that conflicts with `new` at a new timestamp.
 async fn newest_conflict(
     access: &TableAccess,
     index: &IndexDescriptor,
     new: &Row,
     context: &ExecContext,
-) -> Result<Option<Key>, SqlError> {
-    let _view = context.open.txn.view_newest().await?;
+) -> Result<Option<Obstacle>, SqlError> {
+    let txn = &context.open.txn;
+    let _view = txn.view_newest().await?;
     let group = &new[..group_width(index)];
     let all = Span::prefix(access.index_prefix(index, group).into());
     let place: Key = access.index_prefix(index, new).into();
@@ -167,19 +346,30 @@ async fn newest_conflict(
         let mut left = (start < end).then_some(Span { start, end });
         while let Some(span) = left {
             let whole = request(access, index, group, span, context);
-            let batch = context.open.txn.scan(ScanRequest { reverse, rows_max, ..whole }).await?;
+            let batch =
+                scan_group(group, ScanRequest { reverse, rows_max, ..whole }, context).await?;
             left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(access, index));
             for found in batch.rows {
                 context.tick(1).await;
                 if let Some(old) = values(access, index, &found.key)?
                     && conflicts(index, new, &old)?
                 {
-                    return Ok(Some(found.key));
+                    return Ok(Some(Obstacle::Stored((old, found.row))));
                 }
             }
         }
     }
     Ok(None)
+}
+
+/// Scans a part of a group whose rivals are listed.
+async fn scan_group(
+    group: &[Datum],
+    request: ScanRequest,
+    context: &ExecContext,
+) -> Result<ScanBatch, SqlError> {
+    let route = Route::Hash(group_hash(group));
+    Ok(context.open.txn.scan_claimed(ScanRequest { route, ..request }).await?)
 }
 
 /// Whether the entries of a group are ranges in ascending order that may not overlap.
@@ -210,30 +400,26 @@ fn request(
     }
 }
 
-/// Returns the part of a group that can conflict with its new entries.
+/// Returns the part of a group that can conflict with its checked entries.
 async fn checked_span(
     access: &TableAccess,
     index: &IndexDescriptor,
     prefix: &[Datum],
-    new: Option<&BTreeSet<Key>>,
+    checked: Option<&CheckedEntries<'_>>,
     context: &ExecContext,
 ) -> Result<Span, SqlError> {
     let group = Span::prefix(access.index_prefix(index, prefix).into());
-    let new =
-        new.filter(|_| is_disjoint(access, index) && !context.open.is_new(access.descriptor.id));
-    let mut keys = new.into_iter().flat_map(|all| all.range::<Key, _>(&group.start..&group.end));
+    let is_narrow = is_disjoint(access, index) && !context.open.is_new(access.descriptor.id);
+    let Some(checked) = checked.filter(|_| is_narrow) else { return Ok(group) };
+    let in_group = checked.positions.range::<Key, _>(&group.start..&group.end);
+    let mut keys = in_group.filter(|(_, at)| checked.range.contains(at)).map(|(key, _)| *key);
     let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else { return Ok(group) };
     // An entry of this transaction may still await its check.
     let neighbour = async |start: Key, end: Key, reverse| {
         let whole = request(access, index, prefix, Span { start, end }, context);
-        let batch = context
-            .open
-            .txn
-            .scan(ScanRequest { reverse, rows_max: NEIGHBOURS_MAX, ..whole })
-            .await?;
-        Ok::<_, SqlError>(
-            batch.rows.into_iter().find(|found| !found.is_own()).map(|found| found.key),
-        )
+        let nearest = ScanRequest { reverse, rows_max: NEIGHBOURS_MAX, ..whole };
+        let rows = scan_group(prefix, nearest, context).await?.rows;
+        Ok::<_, SqlError>(rows.into_iter().find(|found| !found.is_own()).map(|found| found.key))
     };
     let before = neighbour(group.start.clone(), first.clone(), true).await?;
     let after = neighbour(last.successor(), group.end.clone(), false).await?;
@@ -243,24 +429,46 @@ async fn checked_span(
     })
 }
 
-/// Checks the entries whose keys begin with `prefix`. With `new`, two other entries are not compared.
+/// Checks all entries of a new index. Fails with 23P01 or 23505.
 pub async fn check_entries(
     access: &TableAccess,
     index: &IndexDescriptor,
-    prefix: &[Datum],
-    new: Option<&BTreeSet<Key>>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    let Some([new, old]) = first_conflict(access, index, &[], None, context).await? else {
+        return Ok(());
+    };
+    Err(Box::pin(violation(access, index, [&new, &old], context)).await?)
+}
+
+/// Returns two conflicting entries whose keys begin with `prefix`. With `checked`, that is a group, and the first one is checked.
+async fn first_conflict(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    prefix: &[Datum],
+    checked: Option<&CheckedEntries<'_>>,
+    context: &ExecContext,
+) -> Result<Option<[KeysAndRow; 2]>, SqlError> {
     let width = group_width(index);
-    let mut left = Some(checked_span(access, index, prefix, new, context).await?);
+    let mut left = Some(checked_span(access, index, prefix, checked, context).await?);
     // The entries of the current group, and their memory.
     let (mut added, mut others, mut bytes): (Vec<KeysAndRow>, Vec<KeysAndRow>, usize) =
         Default::default();
     while let Some(span) = left {
-        let batch = context.open.txn.scan(request(access, index, prefix, span, context)).await?;
+        let request = request(access, index, prefix, span, context);
+        let batch = match checked {
+            Some(_) => scan_group(prefix, request, context).await?,
+            None => context.open.txn.scan(request).await?,
+        };
         left = batch.resume;
         for found in batch.rows {
             context.tick(1).await;
+            let is_new =
+                match checked.map(|checked| (checked.positions.get(&found.key), &checked.range)) {
+                    Some((Some(at), range)) if range.end <= *at => continue,
+                    Some((at, range)) => at.is_some_and(|at| range.contains(at)),
+                    None => true,
+                };
             let Some(key_values) = values(access, index, &found.key)? else { continue };
             // A new group begins if the leading keys differ, or if no earlier entry can overlap any more.
             let is_past = |(earlier, _): &KeysAndRow| {
@@ -277,14 +485,17 @@ pub async fn check_entries(
                 context.release(std::mem::take(&mut bytes));
             }
             // Compare a new entry with all entries of its group, and an old entry only with the new ones.
-            let is_new = new.is_none_or(|new| new.contains(&found.key));
             let size = row_bytes(&key_values) + found.row.len();
             let entry = (key_values, found.row);
             for other in added.iter().chain(others.iter().take_while(|_| is_new)) {
                 context.tick(1).await;
                 if conflicts(index, &entry.0, &other.0)? {
-                    let both = if is_new { [&entry, other] } else { [other, &entry] };
-                    return Err(Box::pin(violation(access, index, both, context)).await?);
+                    context.release(bytes);
+                    return Ok(Some(if is_new {
+                        [entry, other.clone()]
+                    } else {
+                        [other.clone(), entry]
+                    }));
                 }
             }
             bytes += size;
@@ -293,7 +504,7 @@ pub async fn check_entries(
         }
     }
     context.release(bytes);
-    Ok(())
+    Ok(None)
 }
 
 /// Whether all operators hold for two entries of a group.

@@ -62,8 +62,10 @@ pub struct TableWriter<'a> {
     pub(crate) last_stamp: RowStamp,
     /// Whether the table has foreign keys.
     refers: bool,
-    /// Positions of the unique indexes in which the statement has locked the keys of new rows.
+    /// Positions of the indexes in which the statement has locked or claimed the keys of new rows.
     locked: Vec<usize>,
+    /// The new entries of exclusion constraints and deferrable keys, each with its table and the position of its index.
+    new_entries: Vec<(Rc<TableAccess>, usize, Key)>,
     tags: Vec<u32>,
     /// The columns that the current UPDATE sets, if the table has triggers.
     assigned: Vec<usize>,
@@ -100,6 +102,7 @@ impl<'a> TableWriter<'a> {
             is_bulk,
             refers,
             locked,
+            new_entries: Vec::new(),
             tags,
             unsent,
             bulk,
@@ -142,6 +145,7 @@ impl<'a> TableWriter<'a> {
             is_bulk,
             refers,
             locked,
+            new_entries: Vec::new(),
             tags,
             unsent,
             bulk,
@@ -155,7 +159,7 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// Use this if the keys of new rows in these unique indexes are locked and have no row.
+    /// Use this if the keys of new rows in these indexes are locked or claimed, and conflict with no row.
     pub fn set_locked_keys(&mut self, indexes: &[usize]) {
         self.locked = indexes.to_vec();
     }
@@ -544,8 +548,13 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// Writes the rest. Must be called at the end.
+    /// Writes the rest, and checks the exclusion constraints that are not deferrable. Must be called at the end.
     pub async fn finish(&mut self) -> Result<(), SqlError> {
+        self.flush().await?;
+        if self.new_entries.is_empty() { Ok(()) } else { Box::pin(self.check_entries()).await }
+    }
+
+    async fn flush(&mut self) -> Result<(), SqlError> {
         if self.refusals.is_some() && knob::statement_flush_writes() < self.unsent {
             Box::pin(self.append()).await?;
         }
@@ -604,7 +613,7 @@ impl<'a> TableWriter<'a> {
         if self.bytes < limit && self.unsent < knob::statement_flush_writes() {
             return Ok(());
         }
-        self.finish().await
+        self.flush().await
     }
 
     async fn flush_writes(&mut self) -> Result<(), SqlError> {

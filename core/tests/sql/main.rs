@@ -17,6 +17,7 @@ mod handlers;
 mod harness;
 mod indexed;
 mod inverted;
+mod keys;
 mod lineage;
 mod locking;
 mod memory;

@@ -116,6 +116,8 @@ impl PeerMessageKind {
             | RequestBody::Scan(..)
             | RequestBody::BeginAndGet { .. }
             | RequestBody::Block(..)
+            | RequestBody::Claim(..)
+            | RequestBody::ScanClaimed(..)
             | RequestBody::Fragment(..)
             | RequestBody::Stale(..) => Self::Read,
             RequestBody::Refresh(..)

@@ -117,7 +117,7 @@ async fn fill_rows(
     // Exclusion constraints and deferrable keys are checked when all entries exist.
     for (at, index) in new.indexes.iter().enumerate() {
         if index.options.is_checked_later() && (rewrites || filling.indexes.contains(&at)) {
-            check_entries(&target, index, &[], None, context)
+            check_entries(&target, index, context)
                 .await
                 .map_err(|error| could_not_create(error, new))?;
         }

@@ -2,7 +2,7 @@
 
 use super::TableWriter;
 use crate::constraints;
-use crate::exclusion::note_entry;
+use crate::exclusion::{check_in_order, claim_deferred, note_entry};
 use crate::row_id::OldRow;
 use bytes::Bytes;
 use shardforge_base::error::SqlError;
@@ -15,8 +15,13 @@ use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_sql::store::table_access::IndexEntry;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+
+/// Returns the estimated memory of an entry that awaits its check, in bytes.
+fn entry_bytes(key: &Key) -> usize {
+    key.0.len() + 2 * size_of::<Key>()
+}
 
 impl TableWriter<'_> {
     /// Writes the entry of an existing row for a new index. `at` is the position of the index in `indexes`.
@@ -109,7 +114,9 @@ impl TableWriter<'_> {
             else {
                 continue;
             };
-            note_entry(self.context, index, &entry.key)?;
+            if index.options.is_checked_later() {
+                self.note_inserted(at, &entry.key)?;
+            }
             if self.is_bulk {
                 self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
             } else {
@@ -117,6 +124,60 @@ impl TableWriter<'_> {
                 let tag = self.tags[at];
                 let insert = self.new_entry(at, entry.row);
                 self.push(index_ref, entry.hash, entry.key, insert, None, tag);
+            }
+        }
+        if !self.new_entries.is_empty() && self.goes_row_by_row() {
+            Box::pin(self.finish_row()).await?;
+        }
+        Ok(())
+    }
+
+    /// Schedules the check of a new row's entry in the index at a position, unless ON CONFLICT has made it.
+    fn note_inserted(&mut self, at: usize, key: &Key) -> Result<(), SqlError> {
+        let context = self.context;
+        if self.locked.contains(&at) && !context.nesting.has_nested_writes.get() {
+            return Ok(());
+        }
+        // A rewrite of the table checks all entries itself.
+        if context.open.is_new(self.access.descriptor.id) {
+            note_entry(context, &self.access.descriptor.indexes[at], key.clone());
+            return context.charge(entry_bytes(key));
+        }
+        self.note_unchecked(at, key)
+    }
+
+    fn note_unchecked(&mut self, at: usize, key: &Key) -> Result<(), SqlError> {
+        self.new_entries.push((Rc::clone(&self.access), at, key.clone()));
+        self.context.charge(entry_bytes(key))
+    }
+
+    /// Checks the last row at once, if it has a new entry of a constraint that is not deferrable.
+    async fn finish_row(&mut self) -> Result<(), SqlError> {
+        let mut last = self.new_entries.iter().rev().take(self.access.descriptor.indexes.len());
+        let is_due =
+            last.any(|(access, at, _)| access.descriptor.indexes[*at].options.deferred.is_none());
+        if is_due { self.finish().await } else { Ok(()) }
+    }
+
+    /// Checks the new entries in the order of their rows. Those of deferrable constraints are left to the statement's end.
+    pub(super) async fn check_entries(&mut self) -> Result<(), SqlError> {
+        let context = self.context;
+        let entries = std::mem::take(&mut self.new_entries);
+        let mut by_index = BTreeMap::new();
+        for (access, at, key) in &entries {
+            by_index.entry((access.descriptor.id, *at)).or_insert((access, Vec::new())).1.push(key);
+        }
+        for ((_, at), (access, keys)) in by_index {
+            let index = &access.descriptor.indexes[at];
+            if index.options.deferred.is_none() {
+                let bytes = keys.iter().map(|key| entry_bytes(key)).sum();
+                check_in_order(access, index, keys, context).await?;
+                context.release(bytes);
+                continue;
+            }
+            keys.iter().for_each(|key| note_entry(context, index, Key::clone(key)));
+            if context.open.constraint_modes().borrow().defers(index.oid, index.options.deferred) {
+                claim_deferred(access, index, keys, context).await?;
             }
         }
         Ok(())
@@ -135,8 +196,8 @@ impl TableWriter<'_> {
     /// Returns the write for a new key of the index at this position.
     pub(super) fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
         let nesting = &self.context.nesting;
-        match self.locked.contains(&at) && !nesting.has_parts() && !nesting.has_nested_writes.get()
-        {
+        let is_locked = self.locked.contains(&at) && self.access.descriptor.indexes[at].unique;
+        match is_locked && !nesting.has_parts() && !nesting.has_nested_writes.get() {
             true => WriteKind::InsertLocked(row),
             false
                 if self.access.descriptor.indexes[at].unique
@@ -181,12 +242,18 @@ impl TableWriter<'_> {
                 self.remove_entry(at, gone.key, gone.hash);
             }
             let Some(come) = come else { continue };
-            note_entry(self.context, index, &come.key)?;
+            if index.options.is_checked_later() {
+                self.note_unchecked(at, &come.key)?;
+            }
             let index_ref = access.index_ref(index.id);
             let tag = self.tags[at];
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
             self.push(index_ref, come.hash, come.key, kind, None, tag);
+        }
+        // A later row of the statement must not remove a conflict.
+        if !self.new_entries.is_empty() {
+            Box::pin(self.finish_row()).await?;
         }
         Ok(())
     }

@@ -246,9 +246,6 @@ knobs! {
     commit_tries_max: usize = 64, 3..=8;
     /// Minimum time to find out whether a failed commit has really not happened.
     commit_resolve_time_min: Duration = 1_000, 1..=1_000, rounds 8;
-    /// How long the commit of a single statement waits for a lock that the statement has not taken. This wait cannot be
-    /// interrupted. After it the transaction locks its keys, and commits again.
-    commit_unlocked_wait: Duration = 20, 1..=100;
     /// A transaction with more locks checks them before its commit, in requests of this size.
     commit_locks_max: usize = 1_024, 1..=16;
     /// Parts that are sent at the same time. Other commits are replicated between them.

@@ -93,6 +93,15 @@ impl Latches {
         state.latches_in(span).find_map(|latch| latch.decided_by(at))
     }
 
+    /// Returns the first `count_max` keys of a span whose commits have a timestamp.
+    pub fn decided_keys(&self, span: &Span, count_max: usize) -> Vec<Key> {
+        let state = self.0.borrow();
+        let held =
+            state.held.range::<Key, _>(&span.start..).take_while(|(key, _)| **key < span.end);
+        let decided = held.filter(|(_, latch)| latch.decided.get().is_some());
+        decided.map(|(key, _)| key.clone()).take(count_max).collect()
+    }
+
     /// Returns the number of latched keys.
     pub fn len(&self) -> usize {
         self.0.borrow().held.len()

@@ -57,6 +57,16 @@ impl Holder {
         self.earlier.iter().copied().chain([(self.mode, self.token)])
     }
 
+    /// Whether the request of another transaction must wait for this holder.
+    fn excludes(&self, mode: LockMode) -> bool {
+        match mode {
+            LockMode::AfterWriters => {
+                self.mode.covers(LockMode::NoKeyExclusive) && !self.only_reads
+            }
+            _ => !self.mode.is_compatible(mode), // a lock
+        }
+    }
+
     /// Returns the token that shows since when the key is locked.
     fn first_token(&self) -> LockToken {
         self.earlier.first().map_or(self.token, |(_, token)| *token)
@@ -89,6 +99,8 @@ struct Held {
     keys: Vec<Key>,
     /// The keys whose locks have got a stronger mode, in the order of the new tokens.
     strengthened: Vec<(LockToken, Key)>,
+    /// The keys that [`LockTable::rivals`] finds.
+    claims: BTreeSet<Key>,
     at: Mono,
 }
 
@@ -134,7 +146,7 @@ impl Entry {
     }
 
     fn admits(&self, txn: TxnId, mode: LockMode) -> bool {
-        self.holders.iter().all(|holder| holder.txn == txn || holder.mode.is_compatible(mode))
+        self.holders.iter().all(|holder| holder.txn == txn || !holder.excludes(mode))
     }
 
     /// Returns the strongest mode that a transaction waits for. A mode that is compatible with it is compatible with
@@ -154,6 +166,13 @@ impl Entry {
 
     /// Returns the position of the first waiter that neither the holders nor the waiters before it exclude.
     fn first_free_waiter(&self) -> Option<usize> {
+        // Requests that take no lock go first, so that they wait for only one writer.
+        let has_passed = |waiter: &Waiter| {
+            waiter.mode == LockMode::AfterWriters && self.admits(waiter.txn.id, waiter.mode)
+        };
+        if let Some(at) = self.waiters.iter().position(has_passed) {
+            return Some(at);
+        }
         let mut before = LockMode::None;
         for (at, waiter) in self.waiters.iter().enumerate() {
             if waiter.mode.is_compatible(before) && self.admits(waiter.txn.id, waiter.mode) {
@@ -171,13 +190,16 @@ impl Entry {
 
     /// Returns the transactions that `txn` waits for with this mode: holders, and waiters before position `ahead`.
     fn blockers(&self, txn: TxnId, mode: LockMode, ahead: usize) -> Vec<TxnId> {
-        let holders = self.holders.iter().map(|holder| (holder.txn, holder.mode));
+        let holders = self.holders.iter().filter(|holder| holder.excludes(mode));
         let waiters = self.waiters.iter().take(ahead).map(|waiter| (waiter.txn.id, waiter.mode));
         // A waiter without a stronger mode only waits for those that this transaction waits for too. With these waiters, the
         // number of edges would grow with the square of the queue's length.
         let is_holder = self.holder(txn).is_some();
-        let all = holders.chain(waiters.filter(|(_, wanted)| is_holder || !mode.covers(*wanted)));
-        all.filter(|(id, held)| *id != txn && !held.is_compatible(mode)).map(|(id, _)| id).collect()
+        let waiters = waiters.filter(|(_, wanted)| {
+            (is_holder || !mode.covers(*wanted)) && !wanted.is_compatible(mode)
+        });
+        let all = holders.map(|holder| holder.txn).chain(waiters.map(|(id, _)| id));
+        all.filter(|id| *id != txn).collect()
     }
 }
 
@@ -204,6 +226,9 @@ impl LockTable {
     ) -> Result<Acquired, ReplicaError> {
         PanicSite::RowLock.pass();
         self.admit(txn.id, key, now)?;
+        if mode == LockMode::AfterWriters {
+            return self.watch(txn, key, may_wait);
+        }
         let entry = self.locks.entry(key.clone()).or_default();
         let held = entry.holders.iter_mut().find(|holder| holder.txn == txn.id).map(|holder| {
             holder.only_reads &= !mode.covers(LockMode::NoKeyExclusive);
@@ -354,7 +379,10 @@ impl LockTable {
             && let Some(waiter) = entry.waiters.remove(at)
         {
             self.waiting.remove(&waiter.txn.id);
-            let token = self.grant(waiter.txn.id, key, waiter.mode);
+            let token = match waiter.mode {
+                LockMode::AfterWriters => LockToken::default(),
+                mode => self.grant(waiter.txn.id, key, mode),
+            };
             // If no request of the transaction waits at the moment, its next one finds the lock granted.
             let _ = waiter.sender.send(Ok(token));
         }
@@ -576,6 +604,7 @@ impl LockTable {
     }
 }
 
+mod claims;
 mod consistency;
 mod held;
 mod inherited;

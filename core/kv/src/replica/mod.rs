@@ -29,6 +29,7 @@
 pub mod advisory;
 mod block;
 mod catalog;
+mod claim;
 pub mod clocks;
 mod closed;
 pub mod command;

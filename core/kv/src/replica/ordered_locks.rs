@@ -123,12 +123,26 @@ impl Replica {
     /// Takes the locks of the first keys.
     async fn claim_keys(&self, term: u64, body: &LockBody) -> Result<Vec<Claim>, ReplicaError> {
         let mut claims = Vec::with_capacity(body.read.keys.len());
-        for (at, key) in body.read.keys.iter().enumerate() {
+        let GetBody { txn, ref keys, wait, .. } = body.read;
+        // An insert waits for one writer of its key, and not for other holders or for the waiters.
+        let is_written =
+            |key| self.leader.borrow().locks.writer_of(key).is_some_and(|writer| writer != txn.id);
+        let has_waited = body.target == LockTarget::Vacancy
+            && wait != Wait::No
+            && keys.first().is_some_and(is_written);
+        if has_waited {
+            // The writer must commit after the snapshot.
+            self.leader.borrow_mut().tscache.raise(&keys[0], body.read.at, Some(txn.id));
+            Box::pin(self.lock_key(term, txn, &keys[0], LockMode::AfterWriters, wait)).await?;
+        }
+        for (at, key) in keys.iter().enumerate() {
             if let Some(token) = self.try_claim(body, at)? {
                 claims.push(Claim::Free(token));
                 continue;
             }
-            if let Some(answer) = Box::pin(self.answer_for_busy(term, body, key)).await? {
+            if let Some(answer) =
+                Box::pin(self.answer_for_busy(term, body, key, has_waited && at == 0)).await?
+            {
                 // An earlier slice of this wait may have joined the queue.
                 self.leader.borrow_mut().locks.stop_waiting(body.read.txn.id);
                 claims.push(Claim::Answered(answer));
@@ -159,15 +173,17 @@ impl Replica {
     }
 
     /// Returns the answer for a key that another transaction has locked, unless it depends on that transaction.
+    /// With `has_waited`, that transaction has locked the key after the request arrived.
     async fn answer_for_busy(
         &self,
         term: u64,
         body: &LockBody,
         key: &Key,
+        has_waited: bool,
     ) -> Result<Option<LockAnswer>, ReplicaError> {
         let read = &body.read;
         let keys = std::slice::from_ref(key);
-        let is_written = || self.leader.borrow().locks.writer_of(key).is_some();
+        let is_written = || !has_waited && self.leader.borrow().locks.writer_of(key).is_some();
         if body.target == LockTarget::Key || body.target == LockTarget::Vacancy && is_written() {
             return Ok(None);
         }

@@ -265,7 +265,7 @@ impl Replica {
     }
 
     /// Locks keys and returns their newest versions. Protects them up to the reader's timestamp in the timestamp cache.
-    async fn lock_and_read(
+    pub(super) async fn lock_and_read(
         &self,
         term: u64,
         body: &GetBody,
@@ -279,11 +279,15 @@ impl Replica {
         loop {
             let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
             let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
-            let tokens = self.lock_keys(term, txn, keys, lock, wait).await?;
+            let mut tokens = self.lock_keys(term, txn, keys, lock, wait).await?;
             self.confirm(term).await?;
             self.leader.borrow_mut().tscache.raise_keys(keys.iter(), at, txn.id);
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
-            let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
+            let mut blocker = None;
+            match lock {
+                LockMode::AfterWriters => tokens.clear(),
+                _ => blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared), // all locks
+            }
             // Between two reads of the store a batch may be applied, so only a single read can omit the states.
             let versions = if self.are_spilled(keys, at) || knob::keys_read_max() < keys.len() {
                 let reader = BatchReader { txn: txn.id, last_batch };
@@ -469,7 +473,7 @@ impl Replica {
     }
 
     /// Scans the store, and caches the result if it consists of the newest versions.
-    async fn scan_store(
+    pub(super) async fn scan_store(
         &self,
         term: u64,
         body: &ScanBody,

@@ -262,6 +262,12 @@ impl Replica {
             }
             RequestBody::History(body) => Box::pin(self.history(body)).await,
             RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,
+            RequestBody::Claim(body) => {
+                Ok(self.unless_lost(body.locks.txn, Box::pin(self.claim(body)).await?))
+            }
+            RequestBody::ScanClaimed(body) => {
+                Ok(self.unless_lost(body.txn, Box::pin(self.scan_claimed(body)).await?))
+            }
             RequestBody::Commit(body) => self.commit(body).await,
             RequestBody::Spill(body) => Box::pin(self.spill(body)).await,
             RequestBody::Resolve(body) => self.resolve(body).await,

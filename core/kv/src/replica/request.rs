@@ -19,11 +19,13 @@ use shardforge_base::routing::IndexRef;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::timestamp::Timestamp;
 
+mod claim;
 mod commit;
 mod fragment;
 mod history;
 mod lock;
 
+pub use claim::{ClaimBody, ClaimPage};
 pub use commit::{
     ClientSequence, CommitBody, CommitOutcome, Expect, LockedKey, Participant, ResolveBody,
     SettleBody, ShardWrite, SpillBody,
@@ -226,6 +228,10 @@ pub enum RequestBody {
     History(Box<HistoryBody>),
     /// Returns the periods of the oracle. For the system shard.
     ClockHistory,
+    /// Claims new entries of an exclusion constraint. Response: `Claimed`.
+    Claim(Box<ClaimBody>),
+    /// Reads a span that `Claim` has listed, without locks. It waits for no commit with a latch, and pushes none. Response: `Rows`.
+    ScanClaimed(ScanBody),
     /// Locks keys in their order. Response: `Locks`.
     Lock(LockBody),
     /// Gives back locks that a running transaction has not used.
@@ -545,6 +551,8 @@ pub enum ShardResponse {
     ClockHistory(ClockHistory),
     /// To `LockTable`: the lock, and the first weak mode that a holder or waiter of the table still excludes.
     TableLocked(LockToken, Option<TableLockMode>),
+    /// To `Claim`.
+    Claimed(Box<ClaimPage>),
 }
 
 impl ShardResponse {

@@ -21,7 +21,8 @@ use super::proposer::Tail;
 use super::read::newest_of;
 use super::replica::Replica;
 use super::request::{
-    CommitBody, CommitOutcome, Expect, IngestBody, LockMode, ResolveBody, ShardResponse, ShardWrite,
+    CommitBody, CommitOutcome, Expect, IngestBody, LockMode, ResolveBody, ShardResponse,
+    ShardWrite, Wait,
 };
 use super::row_cache::NewestVersion;
 use super::spill::Marker;
@@ -250,6 +251,10 @@ impl Replica {
             if !keys.is_empty() {
                 // The holder of a lock may be one of the readers that wait.
                 self.leader.borrow_mut().tscache.reservations.release(body.txn.id);
+            }
+            // The request must not leave the locks of the keys before the busy one.
+            if body.wait == Wait::No {
+                return Err(ReplicaError::LockTimeout);
             }
             self.lock_keys(term, body.txn, &keys, LockMode::Exclusive, body.wait).await?;
         }

@@ -61,6 +61,8 @@ pub(super) struct Buffered {
     pub(super) expect: Expect,
     pub(super) tag: u32,
     pub(super) command: CommandNumber,
+    /// Its position among the writes of the transaction.
+    number: u32,
 }
 
 impl Buffered {
@@ -86,6 +88,8 @@ pub(super) struct Buffer {
     pub(super) commands: Commands,
     /// The size of all that the last spill has left.
     bytes_after_spill: usize,
+    /// The number of the last write.
+    last_number: u32,
     /// The new key and the origin of the row that the last write has moved. Its insert is the next write.
     arriving: Option<Box<(Key, Origin)>>,
 }
@@ -124,6 +128,11 @@ impl Share {
 impl Buffer {
     pub(super) fn is_empty(&self) -> bool {
         self.writes.is_empty()
+    }
+
+    /// Returns the number of written keys.
+    pub(super) fn len(&self) -> usize {
+        self.writes.len()
     }
 
     /// Returns the newest write of a key.
@@ -181,7 +190,18 @@ impl Buffer {
         let has_left = has_left || known.is_some_and(|known| known.has_left);
         // A fence must also refuse the earlier write, whose descriptor may have lacked an index.
         let index_ref = known.map_or(index_ref, |known| known.index_ref);
-        let new = Buffered { index_ref, hash, row, origin, has_left, expect, tag, command };
+        self.last_number = self.last_number.wrapping_add(1);
+        let new = Buffered {
+            number: self.last_number,
+            index_ref,
+            hash,
+            row,
+            origin,
+            has_left,
+            expect,
+            tag,
+            command,
+        };
 
         // Check the limits before the write is added. A replaced write stays if a command or savepoint needs it.
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
@@ -230,10 +250,12 @@ impl Buffer {
         }
     }
 
-    /// Returns the inserts whose keys are not checked yet, without their rows.
+    /// Returns the inserts whose keys are not checked yet, in their order and without their rows.
     pub(super) fn unchecked_inserts(&self) -> Vec<RowWrite> {
         let unchecked = self.writes.iter().filter(|(_, write)| write.expect == Expect::NotLive);
-        let inserts = unchecked.map(|(key, &Buffered { index_ref, hash, tag, .. })| {
+        let mut unchecked = Vec::from_iter(unchecked);
+        unchecked.sort_unstable_by_key(|(_, write)| write.number);
+        let inserts = unchecked.into_iter().map(|(key, &Buffered { index_ref, hash, tag, .. })| {
             let kind = WriteKind::Insert(Bytes::new());
             RowWrite { index_ref, hash, key: key.clone(), kind, seen: None, tag }
         });

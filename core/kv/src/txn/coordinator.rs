@@ -95,11 +95,17 @@ impl Transaction {
 
         // Send the writes. If they meet a lock, only a transaction that wrote without locks waits and tries again.
         let mut result = rerouted(async || self.commit_shares().await).await;
-        if result == Err(TxnError::LockTimeout) {
-            result = match self.is_unlocked() {
-                true => Box::pin(self.lock_and_commit()).await,
-                false => Err(super::waits::LOCK_TAKEN),
-            };
+        match result {
+            Err(TxnError::LockTimeout) if !self.is_unlocked() => {
+                result = Err(super::waits::LOCK_TAKEN)
+            }
+            // A duplicate is not certain yet if its row has a writer, or if an earlier key is locked.
+            Err(TxnError::Duplicate { .. })
+                if !self.is_unlocked() || self.state.borrow().buffer.len() < 2 => {}
+            Err(TxnError::LockTimeout | TxnError::Duplicate { .. }) => {
+                result = Box::pin(self.lock_and_commit()).await;
+            }
+            _ => {} // no lock changes it
         }
         let result = match result {
             Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
@@ -118,8 +124,11 @@ impl Transaction {
         result
     }
 
-    /// Commits a single statement whose first attempt has met a lock. It waits for the locks as a statement does.
+    /// Commits a single statement whose first attempt has met a lock or a duplicate. It waits for the locks as a statement does.
     async fn lock_and_commit(&self) -> Result<Timestamp, TxnError> {
+        self.state.borrow_mut().phase = Phase::Active;
+        self.interruptible(self.check_buffered_inserts()).await?;
+        self.state.borrow_mut().phase = Phase::Committing;
         let lock = async || {
             let shares = self.state.borrow().buffer.shares(&self.source.router.cache().map());
             for share in &shares {
@@ -128,7 +137,6 @@ impl Transaction {
             Ok(())
         };
         self.interruptible(rerouted(lock)).await?;
-        self.check_inserts_at_once();
         rerouted(async || self.commit_shares().await).await
     }
 
@@ -309,14 +317,6 @@ impl Transaction {
         self.checks_at_commit(&self.state.borrow())
     }
 
-    /// How long one commit request waits for locks of other transactions.
-    fn commit_wait(&self) -> Wait {
-        match self.is_unlocked() {
-            true => Wait::Last { slice_ms: knob::commit_unlocked_wait().as_millis() as u32 },
-            false => Wait::Slice { slice_ms: knob::lock_slice().as_millis() as u32 },
-        }
-    }
-
     /// Call this before an attempt to commit at `at` is sent.
     pub(super) fn assert_confirmed(&self, at: Timestamp) {
         crate::invariant!(
@@ -328,7 +328,8 @@ impl Transaction {
     /// Sends one attempt, and repeats it while it waits for locks. `Tried::Lost` means that the attempt may have succeeded.
     async fn try_commit(&self, attempt: &Attempt) -> Result<Tried, TxnError> {
         self.assert_confirmed(attempt.at);
-        let mut may_wait = self.state.borrow().locked.is_empty();
+        let mut may_wait = self.state.borrow().locked.is_empty() && !self.is_unlocked();
+        let slice_ms = Wait::slice_ms(knob::lock_slice());
         loop {
             let body = RequestBody::Commit(CommitBody {
                 txn: self.as_ref(),
@@ -337,7 +338,7 @@ impl Transaction {
                 writes: attempt.share.writes.clone(),
                 locked: attempt.locked.clone(),
                 catalog: attempt.catalog,
-                wait: if may_wait { self.commit_wait() } else { Wait::No },
+                wait: if may_wait { Wait::Slice { slice_ms } } else { Wait::No },
                 client: None,
                 participants: Vec::new(),
                 piece: 0,
@@ -354,6 +355,9 @@ impl Transaction {
                 // The first request of a transaction with locks does not wait. Renew those locks before waiting for others.
                 Err(SendError::Refused(ReplicaError::LockTimeout)) if !may_wait => {
                     Box::pin(self.renew_locks(&attempt.share)).await?;
+                    if self.is_unlocked() {
+                        return Err(TxnError::LockTimeout);
+                    }
                     may_wait = true;
                     continue;
                 }

@@ -279,7 +279,9 @@ impl Transaction {
     async fn await_locks(&self, attempt: &Attempt, piece: usize) -> Result<(), TxnError> {
         self.renew_locks(&attempt.shares[piece]).await?;
         let left = attempt.deadline.since(self.source.router.clock().now().mono);
-        let left = if self.is_unlocked() { left.min(knob::commit_unlocked_wait()) } else { left };
+        if self.is_unlocked() {
+            return Err(TxnError::LockTimeout); // the transaction locks all its keys in their order
+        }
         self.lock_share(&attempt.shares[piece], LockWait::Timeout(left)).await
     }
 

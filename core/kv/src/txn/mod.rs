@@ -42,6 +42,7 @@ mod buffer;
 mod cached_scan;
 mod catalog;
 pub mod change_log;
+pub mod claim;
 mod command;
 mod coordinator;
 pub mod detached;

@@ -57,6 +57,16 @@ pub enum LockOutcome {
     Outdated,
 }
 
+impl LockOutcome {
+    /// Returns the newest row, if the outcome has one.
+    pub fn found(&self) -> Option<&Found> {
+        match self {
+            Self::Locked(found) | Self::Unlocked(found) => found.as_ref(),
+            Self::Deleted | Self::Moved(..) | Self::Outdated => None,
+        }
+    }
+}
+
 /// Which rows a call locks, and how long it waits for the first one.
 #[derive(Clone, Copy, Debug)]
 pub struct LockScope {
@@ -404,7 +414,12 @@ impl Transaction {
     }
 
     /// Adds a key to the read set.
-    fn note_key(&self, index_ref: IndexRef, (key, hash): RoutedKey, valid_to: Timestamp) {
+    pub(super) fn note_key(
+        &self,
+        index_ref: IndexRef,
+        (key, hash): RoutedKey,
+        valid_to: Timestamp,
+    ) {
         if !self.options.read_only {
             let shard = self.source.router.cache().map().route_row(index_ref, hash);
             self.state.borrow_mut().reads.note(shard, index_ref, Span::point(key), valid_to);

@@ -45,7 +45,7 @@ pub(super) enum Purpose {
     Row,
     /// New references to the key. The key existed at this timestamp, and has this hash.
     Referenced(Timestamp, u16),
-    /// The removal of the key, to which there is no reference.
+    /// The removal of the key, to which there is no reference, or the claim of a new entry. The lock itself must last.
     Removed,
 }
 

@@ -180,7 +180,7 @@ pub struct ScanBatch {
 /// The operation of a write.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum WriteKind {
-    /// Inserts a row. Fails if the key has a live row.
+    /// Inserts a row. Fails if the key has a live row. In an index, the bytes are the key of the table's row after its prefix.
     Insert(Bytes),
     /// Inserts a row at a key that the transaction has locked and found without a row. If the lock was lost and another
     /// transaction has written the key, this is a conflict and not a duplicate.

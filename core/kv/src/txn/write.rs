@@ -5,18 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::change_log::CHUNKS;
 use super::error::TxnError;
 use super::keys::RoutedKey;
-use super::statement::live_row;
-use super::successors::rerouted;
+use super::ordered_locks::{KeyLock, LockOutcome, LockScope};
 use super::transaction::{State, Transaction};
-use super::types::{BulkRow, CommandNumber, Isolation, Locking, RowWrite, WriteKind};
+use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
 use super::window::WindowKind;
 use crate::knob;
 use crate::mvcc::load::{self, LoadPacker};
-use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
+use crate::replica::request::{Expect, IngestBody, LockMode, LockTarget, RequestBody};
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::id::{IndexId, ShardId};
 use shardforge_base::key::Key;
-use shardforge_base::routing::IndexRef;
+use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
 
 impl Transaction {
@@ -43,7 +42,7 @@ impl Transaction {
                 true => BTreeMap::new(),
                 false => {
                     self.lock_freed(&writes).await?;
-                    rerouted(async || self.check_inserts(&writes).await).await?
+                    self.check_inserts(&writes).await?
                 }
             };
             self.buffer_all(writes, checked)?;
@@ -99,73 +98,107 @@ impl Transaction {
         self.check_inserts_at_once();
         let inserts = self.state.borrow().buffer.unchecked_inserts();
         for inserts in inserts.chunks(knob::keys_read_max()) {
-            rerouted(async || self.check_free(inserts.iter().collect()).await).await?;
+            self.check_free(inserts.iter().collect()).await?;
         }
         Ok(())
     }
 
-    /// Locks the keys of inserts, and fails with `Duplicate` if one has a live row. Returns the version of each that the commit expects.
+    /// Locks the keys of inserts in their order, and fails with `Duplicate` if one has a live row. Returns the version of each
+    /// that the commit expects.
     async fn check_free(&self, inserts: Vec<&RowWrite>) -> Result<BTreeMap<Key, Expect>, TxnError> {
-        // Group the inserts by shard and index, so that each group is read together.
-        let mut groups: BTreeMap<(ShardId, u32, u32), Vec<&RowWrite>> = BTreeMap::new();
-        for write in inserts {
-            let shard = self.source.router.cache().map().route_row(write.index_ref, write.hash);
-            groups
-                .entry((shard, write.index_ref.table.0, write.index_ref.index.0))
-                .or_default()
-                .push(write);
-        }
+        let locks = Vec::from_iter(inserts.iter().map(
+            |&&RowWrite { index_ref, hash, ref key, .. }| {
+                // A schema change waits for each holder of a row of the catalog.
+                let target =
+                    if index_ref.is_system() { LockTarget::Key } else { LockTarget::Vacancy };
+                KeyLock { index_ref, key: key.clone(), hash, mode: LockMode::Exclusive, target }
+            },
+        ));
+        let modes = Vec::from_iter(locks.iter().map(|lock| self.held_mode(&lock.key)));
+        // The buffer may have these inserts already, so none of its writes counts.
+        let scope =
+            LockScope { command: CommandNumber(0), since: None, wait: self.lock_wait.get() };
+        // A new row needs no record of the read, unless a rollback can remove it. Many such records would be joined and cause conflicts.
+        let is_large =
+            knob::keys_read_max() <= locks.len() && self.state.borrow().savepoints.is_empty();
         let mut checked = BTreeMap::new();
-        for ((shard, ..), group) in groups {
-            let Some(index_ref) = group.first().map(|write| write.index_ref) else { continue };
-            let keys: Vec<Key> = group.iter().map(|write| write.key.clone()).collect();
-            let lock = LockMode::Exclusive;
-            let wait = self.lock_wait.get();
-            // Only SERIALIZABLE must move past the deletion of a key that is used again. It needs no record of the read
-            // either, unless a rollback can remove the write. Many such records would be joined and cause conflicts.
-            let is_large =
-                knob::keys_read_max() <= keys.len() && self.state.borrow().savepoints.is_empty();
-            let is_serializable = self.options.isolation == Isolation::Serializable;
-            let versions = match !index_ref.is_system() && (is_large || !is_serializable) {
-                true => {
-                    self.lock_newest(
-                        shard,
-                        index_ref,
-                        &keys,
-                        Locking { mode: lock, wait },
-                        CommandNumber::NEWEST,
-                    )
-                    .await?
-                }
-                false => {
-                    self.read_keys(
-                        shard,
-                        index_ref,
-                        &keys,
-                        Locking { mode: lock, wait },
-                        CommandNumber::NEWEST,
-                    )
-                    .await?
-                }
-            };
-            let newest =
-                versions.iter().flatten().map(|version| version.at).max().unwrap_or_default();
-            if is_serializable && self.read_timestamp() < newest {
-                self.advance(newest).await?;
-            }
-            // A live row is a duplicate. Otherwise the commit expects the version that was found.
-            for (write, version) in group.iter().zip(versions) {
-                let seen = version.as_ref().map(|version| version.at);
-                if let Some(version) = version
-                    && live_row(version)?.is_some()
+        // The last entry for whose row the transaction has waited. Each further wait follows the end of another transaction.
+        let mut awaited = None;
+        let mut done = 0;
+        while done < locks.len() {
+            let outcomes = self.lock_in_order(&locks[done..], scope).await?;
+            let end = done + outcomes.len();
+            for outcome in outcomes {
+                let lock = &locks[done];
+                let seen = self.seen_version(lock, &outcome);
+                let Some(found) = outcome.found() else {
+                    self.pass_version(lock, seen, !is_large).await?;
+                    checked.insert(lock.key.clone(), Expect::Seen(seen));
+                    done += 1;
+                    continue;
+                };
+                if lock.index_ref.index == IndexId(0)
+                    || lock.index_ref.is_system()
+                    || awaited.as_ref() == Some(found)
                 {
-                    let duplicate = TxnError::Duplicate { tag: write.tag, key: write.key.clone() };
+                    self.pass_version(lock, seen, true).await?;
+                    let duplicate =
+                        TxnError::Duplicate { tag: inserts[done].tag, key: lock.key.clone() };
                     return Err(self.confirm_duplicate(duplicate).await);
                 }
-                checked.insert(write.key.clone(), Expect::Seen(seen));
+                // A writer of the row may still remove its entry. The entry does not show the hash of that row.
+                let later = (done + 1..end).map(|at| (locks[at].key.clone(), modes[at]));
+                Box::pin(self.unlock(later.collect())).await;
+                let rows = IndexRef { index: IndexId(0), ..lock.index_ref };
+                let row = [&rows.table.0.to_be_bytes()[..], &[0; 4], &found.row].concat();
+                Box::pin(self.await_writer(rows, Route::All, row.into(), scope.wait)).await?;
+                awaited = Some(found.clone());
+                break;
             }
         }
         Ok(checked)
+    }
+
+    /// Returns the timestamp of the newest version that a lock has found, which may be a tombstone.
+    fn seen_version(&self, lock: &KeyLock, outcome: &LockOutcome) -> Option<Timestamp> {
+        match outcome.found() {
+            Some(found) => found.version,
+            None => self.state.borrow().locked.get(&lock.key)?.seen,
+        }
+    }
+
+    /// Makes the outcome of a lock count as a read of a SERIALIZABLE transaction, which moves past its version.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Serialization`] if an earlier read is not valid at the later timestamp.
+    pub async fn record_outcome(
+        &self,
+        lock: &KeyLock,
+        outcome: &LockOutcome,
+    ) -> Result<(), TxnError> {
+        if self.options.isolation != Isolation::Serializable || self.has_buffered(&lock.key) {
+            return Ok(());
+        }
+        self.pass_version(lock, self.seen_version(lock, outcome), true).await
+    }
+
+    /// Moves past the version that a lock has found, at SERIALIZABLE and in the catalog. With `is_read` it records the read.
+    async fn pass_version(
+        &self,
+        lock: &KeyLock,
+        seen: Option<Timestamp>,
+        is_read: bool,
+    ) -> Result<(), TxnError> {
+        if self.options.isolation != Isolation::Serializable && !lock.index_ref.is_system() {
+            return Ok(());
+        }
+        let at = self.read_timestamp();
+        let valid_to = at.max(seen.unwrap_or_default());
+        if is_read {
+            self.note_key(lock.index_ref, (lock.key.clone(), lock.hash), valid_to);
+        }
+        if at < valid_to { Box::pin(self.advance(valid_to)).await.map(drop) } else { Ok(()) }
     }
 
     /// Writes the rows of a new table or index as committed versions, without the buffer and its limits.

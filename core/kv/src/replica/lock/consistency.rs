@@ -8,7 +8,8 @@ use crate::replica::request::LockMode;
 fn conflict(one: LockMode, other: LockMode) -> bool {
     use LockMode::{Exclusive, KeyShared, NoKeyExclusive, Shared};
     match one {
-        LockMode::None => false,
+        LockMode::None | LockMode::AfterWriters => false,
+        _ if other == LockMode::AfterWriters => matches!(one, NoKeyExclusive | Exclusive),
         KeyShared => other == Exclusive,
         Shared => matches!(other, NoKeyExclusive | Exclusive),
         NoKeyExclusive => matches!(other, Shared | NoKeyExclusive | Exclusive),

@@ -39,6 +39,8 @@ impl LockTable {
         for (txn, locks) in locks {
             for (key, mode, token) in locks {
                 self.add_grant(txn, &key, mode, token);
+                // A request lists only spans of indexes in which all locks are claims.
+                self.claim(txn, &[key]);
             }
         }
     }

@@ -66,6 +66,9 @@ impl LockTable {
     }
 
     fn remove_holder(&mut self, txn: TxnId, keys: Vec<Key>) {
+        if let Some(held) = self.held.get_mut(&txn) {
+            keys.iter().for_each(|key| _ = held.claims.remove(key));
+        }
         for key in keys {
             if let Some(entry) = self.locks.get_mut(&key) {
                 entry.holders.retain(|holder| holder.txn != txn);

@@ -24,6 +24,8 @@ pub enum LockMode {
     KeyShared,
     /// For SELECT FOR NO KEY UPDATE, and UPDATE of other columns.
     NoKeyExclusive,
+    /// For the check of a new key. The read waits for a holder that writes, returns the newest version, and keeps no lock.
+    AfterWriters,
 }
 
 impl LockMode {
@@ -35,7 +37,7 @@ impl LockMode {
     /// Whether two transactions can hold locks with these modes on one key.
     pub fn is_compatible(self, other: Self) -> bool {
         match (self, other) {
-            (Self::None, _) | (_, Self::None) => true,
+            (Self::None | Self::AfterWriters, _) | (_, Self::None | Self::AfterWriters) => true,
             (Self::Exclusive, _) | (_, Self::Exclusive) => false,
             (Self::KeyShared, _) | (_, Self::KeyShared) => true,
             (one, other) => one == Self::Shared && other == Self::Shared,
@@ -44,7 +46,7 @@ impl LockMode {
 
     fn strength(self) -> u8 {
         match self {
-            Self::None => 0,
+            Self::None | Self::AfterWriters => 0,
             Self::KeyShared => 1,
             Self::Shared => 2,
             Self::NoKeyExclusive => 3,

@@ -1,0 +1,177 @@
+//! Claims: the locks of new entries in an index whose entries can conflict without being equal.
+//!
+//! A transaction claims its entry, and then lists the entries that others are writing. It waits for those that conflict and
+//! were claimed before its own. At last it reads the committed entries. A commit fails if one of its claims was lost.
+//! See `docs/decisions/1340-claims-of-entries.md`.
+//!
+//! Not here: which entries conflict (`execute::exclusion`).
+
+use super::buffer::overlay;
+use super::command::ReadPoint;
+use super::error::TxnError;
+use super::references::Purpose;
+use super::statement::live_row;
+use super::successors::rerouted;
+use super::transaction::{Locked, Transaction, unexpected};
+use super::types::{CommandNumber, Found, GetRequest, LockWait, ScanBatch, ScanRequest};
+use crate::knob;
+use crate::replica::request::{
+    ClaimBody, GetBody, LockMode, LockToken, RequestBody, ScanBody, ShardResponse,
+};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::routing::{IndexRef, Route};
+
+/// Entries of one shard that can conflict with each other.
+#[derive(Clone, Debug)]
+pub struct ClaimGroup {
+    /// The hash of their first column.
+    pub hash: u16,
+    /// The keys that are not listed yet.
+    pub span: Span,
+    /// The new entries that are not claimed yet.
+    pub keys: Vec<Key>,
+}
+
+impl Transaction {
+    /// Claims the keys of some groups, and returns a part of the entries that other transactions are writing in them. Removes
+    /// what is done from `groups`; call it until none is left. A group is listed only after all its keys are claimed.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard does not answer, or if an earlier claim of one of the keys was lost.
+    pub async fn claim(
+        &self,
+        index_ref: IndexRef,
+        groups: &mut Vec<ClaimGroup>,
+        wait: LockWait,
+    ) -> Result<Vec<(Key, LockToken)>, TxnError> {
+        Box::pin(rerouted(async || self.claim_in_shard(index_ref, groups, wait).await)).await
+    }
+
+    /// Sends one request for the groups in the shard of the last one.
+    async fn claim_in_shard(
+        &self,
+        index_ref: IndexRef,
+        groups: &mut Vec<ClaimGroup>,
+        wait: LockWait,
+    ) -> Result<Vec<(Key, LockToken)>, TxnError> {
+        let ReadPoint { at, last_batch } = self.read_point(CommandNumber::NEWEST).await?;
+        let route =
+            |group: &ClaimGroup| self.source.router.cache().map().route_row(index_ref, group.hash);
+        let Some(shard) = groups.last().map(route) else { return Ok(Vec::new()) };
+
+        // Fill the request from the end of the list. Each place is that of a group, with the number of its keys that remain.
+        let mut places = Vec::new();
+        let mut keys = Vec::new();
+        let mut spans = Vec::new();
+        for (place, group) in groups.iter().enumerate().rev().take(knob::keys_read_max()) {
+            if route(group) == shard {
+                let left = (keys.len() + group.keys.len()).saturating_sub(knob::keys_read_max());
+                keys.extend_from_slice(&group.keys[left..]);
+                places.push((place, left));
+                if 0 < left {
+                    break;
+                }
+                spans.push(group.span.clone());
+            }
+        }
+        let lock = LockMode::Exclusive;
+        let body = |wait| {
+            let locks = GetBody {
+                txn: self.as_ref(),
+                index_ref,
+                keys: keys.clone(),
+                at,
+                last_batch,
+                lock,
+                wait,
+            };
+            RequestBody::Claim(Box::new(ClaimBody { locks, spans: spans.clone() }))
+        };
+        let mut page = match self.ask_waiting(shard, lock, wait, body).await? {
+            ShardResponse::Claimed(page) if page.locks.len() == keys.len() => page,
+            other => return Err(unexpected(&other)),
+        };
+
+        let state = &mut *self.state.borrow_mut();
+        for (key, (token, seen)) in keys.into_iter().zip(&page.locks) {
+            if state.locked.get(&key).is_some_and(|old| old.token != *token) {
+                return Err(TxnError::Serialization("the lock of a new index entry was lost"));
+            }
+            let locked = Locked::new(shard, index_ref, lock, *token, *seen);
+            state.note_lock(key, Locked { purpose: Purpose::Removed, ..locked })?;
+        }
+        for (number, (place, left)) in (0..).zip(places) {
+            groups[place].keys.truncate(left);
+            if number < page.listed {
+                groups.remove(place);
+            } else if let Some(resume) = page.resume.take() {
+                groups[place].span.start = resume;
+            }
+        }
+        Ok(page.rivals)
+    }
+
+    /// Whether the claim of a rival came before that of an entry. A spilled entry has no claim, and comes after all.
+    pub fn is_claimed_after(&self, key: &Key, rival: LockToken) -> bool {
+        self.state.borrow().locked.get(key).is_none_or(|lock| rival < lock.token)
+    }
+
+    /// As [`Self::scan`], in a group that [`Self::claim`] has listed before [`Self::view_newest`] began. The route must be the
+    /// hash of that group. It may return more rows than requested. It may lack entries that were listed or are claimed later, and delays no commit.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the shard does not answer.
+    pub async fn scan_claimed(&self, request: ScanRequest) -> Result<ScanBatch, TxnError> {
+        let ScanRequest { index_ref, route: Route::Hash(hash), reverse, .. } = request else {
+            return self.scan(request).await;
+        };
+        let ReadPoint { at, last_batch } = self.read_point(CommandNumber::NEWEST).await?;
+        let ask = async || {
+            let shard = self.source.router.cache().map().route_row(index_ref, hash);
+            let body = ScanBody {
+                txn: self.as_ref(),
+                index_ref,
+                span: request.span.clone(),
+                at,
+                last_batch,
+                reverse,
+                rows_max: u32::try_from(request.rows_max).unwrap_or(u32::MAX),
+                lock: LockMode::None,
+                only_reads: false,
+            };
+            self.source.ask(shard, RequestBody::ScanClaimed(body)).await
+        };
+        let (stored, resume) = match Box::pin(rerouted(ask)).await? {
+            ShardResponse::Rows { rows, resume, .. } => (rows, resume),
+            other => return Err(unexpected(&other)),
+        };
+        let mut rows = Vec::with_capacity(stored.len());
+        for (key, stored) in stored {
+            let version = Some(stored.at);
+            rows.extend(live_row(stored)?.map(|row| Found { key, row, version }));
+        }
+        let covered = request.span.scanned(resume.as_ref(), reverse);
+        let own_writes = self.state.borrow().buffer.within(&covered, CommandNumber::NEWEST);
+        let rows = overlay(rows, own_writes, reverse);
+        Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
+    }
+
+    /// Waits for the transaction that writes a key, and returns the newest row. It keeps no lock.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first, or is part of a deadlock.
+    pub async fn await_writer(
+        &self,
+        index_ref: IndexRef,
+        route: Route,
+        key: Key,
+        wait: LockWait,
+    ) -> Result<Option<Found>, TxnError> {
+        let request =
+            GetRequest { index_ref, route, keys: vec![key], lock: LockMode::AfterWriters, wait };
+        Ok(Box::pin(self.lock(request, CommandNumber::NEWEST)).await?.pop().flatten())
+    }
+}

@@ -95,10 +95,13 @@ def plan_or_row_order(mismatch, postgres):
     """
     if postgres is None:
         return False
-    for layout in ALTERNATIVES:
-        if postgres.run(mismatch.case, layout, mismatch.expected) != mismatch.expected:
-            return True
-    return False
+    runs = (postgres.run(mismatch.case, layout, mismatch.expected) for layout in ALTERNATIVES)
+    return any(depends_on_layout(events, mismatch.expected) for events in runs)
+
+
+def depends_on_layout(events, expected):
+    """Returns whether the events of another layout differ. One whose setup fails shows nothing."""
+    return events != expected and events[-1].step != SETUP_STEP
 
 
 # If a rule applies, the outcome is accepted and the rest of the case is not compared.
@@ -131,7 +134,7 @@ def stable_events(case, postgres):
     events = expected_events(case, postgres)
     for layout in ALTERNATIVES:
         other = postgres.run(case, layout, events)
-        if other != events:
+        if depends_on_layout(other, events):
             events = events[: len(other) - 1]
         if not events:
             break

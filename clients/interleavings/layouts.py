@@ -51,14 +51,21 @@ class Layout:
         if self.index_order:
             for table in tables:
                 for prefix in ("", "u, ", "ref, ", "v, "):
-                    statements.append(f"create index on {table} ({prefix}id {self.index_order})")
+                    index = f"create index on {table} ({prefix}id {self.index_order})"
+                    statements.append(if_possible(index))
         if not (self.has_gaps and tables and positions):
             return ["; ".join(statements)]
 
         for table in tables:
             filler = f"insert into {table} (id) select n * 100 from generate_series(-12, 12) n"
-            statements.insert(positions[0], f"{filler} where n <> 0; delete from {table}")
+            gaps = f"{filler} where n <> 0; delete from {table}"
+            statements.insert(positions[0], if_possible(gaps))
         return ["; ".join(statements), f"vacuum (index_cleanup on) {', '.join(tables)}"]
+
+
+def if_possible(sql):
+    """Returns a statement that has no effect if `sql` fails. A case file can have any tables."""
+    return f"do $layout$ begin {sql}; exception when others then null; end $layout$"
 
 
 DEFAULT = Layout()

@@ -342,6 +342,12 @@ impl<'a> Upsert<'a> {
             self.writer.converts().then(|| table.row_from(&self.named.descriptor, row));
         for at in &self.exclusions {
             let index = &table.indexes[*at];
+            if index.options.deferred.is_some() {
+                return Err(SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters",
+                ));
+            }
             let values = super::constraints::keys(
                 &self.access,
                 context,

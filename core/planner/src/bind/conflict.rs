@@ -101,21 +101,12 @@ impl Binder<'_> {
             ConflictTarget::Constraint(name) => vec![self.named_arbiter(table, name)?],
         };
 
-        // An arbiter cannot be deferrable, and DO UPDATE needs a unique index.
-        let is_refused = |index: &&IndexDescriptor| {
-            !index.unique && (index.options.deferred.is_some() || clause.update.is_some())
-        };
-        if let Some(index) = indexes.iter().map(|at| &table.indexes[*at]).find(is_refused) {
-            return Err(match index.options.deferred {
-                None => SqlError::new(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    "ON CONFLICT DO UPDATE not supported with exclusion constraints",
-                ),
-                Some(_) => SqlError::new(
-                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters",
-                ),
-            });
+        // As in PostgreSQL, a deferrable arbiter fails only when a row reaches it.
+        let is_exclusion =
+            |index: &IndexDescriptor| !index.unique && index.options.deferred.is_none();
+        if clause.update.is_some() && indexes.iter().any(|at| is_exclusion(&table.indexes[*at])) {
+            let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
 
         // An explicit conflict target needs SELECT on the columns of its indexes.

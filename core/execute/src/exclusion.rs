@@ -188,7 +188,7 @@ async fn first_obstacle(
         // The row of a deferred check may be gone. The check of several entries is repeated with fewer.
         let [(key, values)] = entries else { return Ok(Some((rival, None))) };
         let group = &values[..group_width(index)];
-        let entry = request(access, index, group, Span::point(Key::clone(key)), context);
+        let entry = request(access, index, group, Span::point(Key::clone(key)));
         let _view = txn.view_newest().await?;
         let exists = scan_group(group, entry, context).await?.rows.iter().any(Found::is_own);
         return Ok(exists.then_some((rival, None)));
@@ -278,8 +278,7 @@ async fn remains_after_wait(
                 Span::prefix([&access.index_prefix(index, values), &row[..]].concat().into());
             let group = &values[..group_width(index)];
             let _view = txn.view_newest().await?;
-            let found =
-                scan_group(group, request(access, index, group, entry, context), context).await?;
+            let found = scan_group(group, request(access, index, group, entry), context).await?;
             Ok(!found.rows.is_empty())
         }
     }
@@ -314,13 +313,7 @@ pub(crate) async fn is_excluded(
     let remains = remains_after_wait(access, index, &obstacle, context).await?;
     let (true, Obstacle::Stored((old, _))) = (remains, obstacle) else { return Ok(None) };
     // The commit validates this read, unlike those at a new timestamp.
-    let again = request(
-        access,
-        index,
-        &old,
-        Span::prefix(access.index_prefix(index, &old).into()),
-        context,
-    );
+    let again = request(access, index, &old, Span::prefix(access.index_prefix(index, &old).into()));
     if context.open.isolation != Isolation::ReadCommitted && txn.scan(again).await?.rows.is_empty()
     {
         return Err(TxnError::Serialization("a conflicting row is newer than the snapshot").into());
@@ -345,7 +338,7 @@ async fn newest_conflict(
     for (start, end, reverse) in [(all.start, place.clone(), true), (place, all.end, false)] {
         let mut left = (start < end).then_some(Span { start, end });
         while let Some(span) = left {
-            let whole = request(access, index, group, span, context);
+            let whole = request(access, index, group, span);
             let batch =
                 scan_group(group, ScanRequest { reverse, rows_max, ..whole }, context).await?;
             left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(access, index));
@@ -385,19 +378,10 @@ fn request(
     index: &IndexDescriptor,
     prefix: &[Datum],
     span: Span,
-    context: &ExecContext,
 ) -> ScanRequest {
     let index_ref = access.index_ref(index.id);
     let route = access.index_route(index, prefix);
-    ScanRequest {
-        index_ref,
-        route,
-        span,
-        reverse: false,
-        rows_max: limit::SCAN_ROWS_MAX,
-        lock: LockMode::None,
-        wait: context.facts.wait,
-    }
+    ScanRequest { index_ref, route, span, reverse: false, rows_max: limit::SCAN_ROWS_MAX }
 }
 
 /// Returns the part of a group that can conflict with its checked entries.
@@ -416,7 +400,7 @@ async fn checked_span(
     let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else { return Ok(group) };
     // An entry of this transaction may still await its check.
     let neighbour = async |start: Key, end: Key, reverse| {
-        let whole = request(access, index, prefix, Span { start, end }, context);
+        let whole = request(access, index, prefix, Span { start, end });
         let nearest = ScanRequest { reverse, rows_max: NEIGHBOURS_MAX, ..whole };
         let rows = scan_group(prefix, nearest, context).await?.rows;
         Ok::<_, SqlError>(rows.into_iter().find(|found| !found.is_own()).map(|found| found.key))
@@ -455,7 +439,7 @@ async fn first_conflict(
     let (mut added, mut others, mut bytes): (Vec<KeysAndRow>, Vec<KeysAndRow>, usize) =
         Default::default();
     while let Some(span) = left {
-        let request = request(access, index, prefix, span, context);
+        let request = request(access, index, prefix, span);
         let batch = match checked {
             Some(_) => scan_group(prefix, request, context).await?,
             None => context.open.txn.scan(request).await?,
@@ -553,7 +537,7 @@ async fn written_keys(
     if index.has_exact_keys(&access.descriptor) {
         return Ok(keys.clone());
     }
-    let entries = request(access, index, &[], Span::point(access.row_key_of_entry(row)), context);
+    let entries = request(access, index, &[], Span::point(access.row_key_of_entry(row)));
     let rows = ScanRequest { index_ref: access.rows(), route: Route::All, ..entries };
     let Some(mut found) = context.open.txn.scan(rows).await?.rows.pop() else {
         return Ok(keys.clone());

@@ -431,8 +431,11 @@ impl<'a> Search<'a> {
         let txn = &run.context.open.txn;
         let is_plain =
             matches!(self.source, ChangeSource::Scan(source) if source.subqueries.is_empty());
-        let bytes_max =
-            if is_plain { run.context.services.source.spill_bytes() / 4 } else { usize::MAX };
+        let bytes_max = if is_plain {
+            run.context.services.source.spill_bytes().div_ceil(4)
+        } else {
+            usize::MAX
+        };
         let start = match &self.input {
             Input::Scan(scanner, _) => Some(scanner.clone()),
             _ => None, // the first portion

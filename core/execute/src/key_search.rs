@@ -295,8 +295,6 @@ async fn read_keys(
                 span: span.clone(),
                 reverse: false,
                 rows_max,
-                lock,
-                wait,
             };
             let batch = txn.scan_as_of(request, run.command).await?;
             (batch.rows, batch.resume.map(|rest| *span = rest).is_none())

@@ -527,15 +527,7 @@ impl Scanner {
     fn request(&self, index_ref: IndexRef, span: Span, route: Route) -> ScanRequest {
         let reverse = self.reverse;
         let rows_max = self.rows_max();
-        ScanRequest {
-            index_ref,
-            route,
-            span,
-            reverse,
-            rows_max,
-            lock: LockMode::None,
-            wait: LockWait::No,
-        }
+        ScanRequest { index_ref, route, span, reverse, rows_max }
     }
 }
 

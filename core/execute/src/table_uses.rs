@@ -138,11 +138,8 @@ fn raise(modes: &mut Modes, oid: u32, mode: TableLockMode) {
 
 /// Adds the table of a scan and the partitions that it reads. A scan that locks or changes rows passes its mode on to them.
 fn add_scanned(scan: &TableScan, mut mode: TableLockMode, catalog: &Catalog, modes: &mut Modes) {
-    if scan.lock.is_some() {
-        mode = mode.max(TableLockMode::RowShare);
-    }
     raise(modes, scan.table.oid, mode);
-    if scan.row_ids || scan.lock.is_some() {
+    if scan.row_ids {
         mode = modes[&scan.table.oid];
     }
     match &scan.partitions {

@@ -168,8 +168,6 @@ impl<'a> VectorSearch<'a> {
             span: span.clone(),
             reverse: false,
             rows_max: limit::VERSIONS_READ_MAX,
-            lock: LockMode::None,
-            wait: self.context.facts.wait,
         };
         let mut batch = self.context.open.txn.scan_as_of(request, self.command).await?;
         batch.rows.retain(|row| !self.written_keys.contains(&row.key));

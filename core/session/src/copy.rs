@@ -90,7 +90,8 @@ impl Session {
         let table = match target_view(name, context).await? {
             Some(view) => view,
             None => {
-                ddl::used_table(context, name, TableLockMode::RowExclusive, privilege::INSERT, wait).await?
+                ddl::used_table(context, name, TableLockMode::RowExclusive, privilege::INSERT, wait)
+                    .await?
             }
         };
         let table = with_referenced(table, context).await?;

@@ -375,8 +375,6 @@ async fn fill_batch(
             span,
             reverse: false,
             rows_max,
-            lock: LockMode::None,
-            wait,
         })
         .await?;
     let count = batch.rows.len();

@@ -16,7 +16,6 @@ use shardforge_execute::evaluator::Evaluator;
 use shardforge_execute::exclusion::check_entries;
 use shardforge_execute::write::TableWriter;
 use shardforge_execute::write::encode::BatchEncoder;
-use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -241,8 +240,6 @@ impl<'a> Rows<'a> {
             span,
             reverse: false,
             rows_max: limit::SCAN_ROWS_MAX,
-            lock: LockMode::None,
-            wait: context.facts.wait,
         };
         let batch = context.open.txn.scan(request).await?;
         self.left = batch.resume;

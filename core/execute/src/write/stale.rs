@@ -147,8 +147,6 @@ impl TableWriter<'_> {
                 span,
                 reverse: false,
                 rows_max: limit::SCAN_ROWS_MAX,
-                lock: LockMode::None,
-                wait: context.facts.wait,
             };
             let batch = context.open.txn.scan(request).await?;
             context.tick(batch.rows.len() + 1).await;

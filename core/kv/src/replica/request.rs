@@ -308,9 +308,9 @@ impl RequestBody {
     /// Returns the table or index whose rows a read may lock.
     pub(crate) fn locked_index(&mut self) -> Option<&mut IndexRef> {
         match self {
-            Self::Get(GetBody { index_ref, .. }) | Self::Scan(ScanBody { index_ref, .. }) => {
-                Some(index_ref)
-            }
+            Self::Get(read) | Self::Lock(LockBody { read, .. }) => Some(&mut read.index_ref),
+            Self::Scan(body) => Some(&mut body.index_ref),
+            Self::Claim(body) => Some(&mut body.locks.index_ref),
             _ => None, // no read of rows
         }
     }

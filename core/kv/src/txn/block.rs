@@ -334,15 +334,7 @@ impl Transaction {
         while let Some(span) = rest {
             let batch = self
                 .scan_as_of(
-                    ScanRequest {
-                        index_ref,
-                        route: Route::All,
-                        span,
-                        reverse: false,
-                        rows_max,
-                        lock: LockMode::None,
-                        wait: LockWait::Forever,
-                    },
+                    ScanRequest { index_ref, route: Route::All, span, reverse: false, rows_max },
                     command,
                 )
                 .await?;

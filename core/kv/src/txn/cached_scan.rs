@@ -154,8 +154,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::replica::request::LockMode;
-    use crate::txn::types::LockWait;
     use shardforge_base::routing::{IndexRef, Route};
 
     /// Answers as a shard with these keys would. The value of a row is its key.
@@ -188,8 +186,7 @@ mod tests {
         fn a_batch_has_exactly_the_rows_before_its_rest(owners in owned_keys(), rows_max in 1..80usize, reverse: bool) {
             let span = Span { start: vec![7].into(), end: vec![7, 9].into() };
             let (index_ref, route) = (IndexRef::default(), Route::All);
-            let (lock, wait) = (LockMode::None, LockWait::No);
-            let request = ScanRequest { index_ref, route, span: span.clone(), reverse, rows_max, lock, wait };
+            let request = ScanRequest { index_ref, route, span: span.clone(), reverse, rows_max };
             let read = |shard, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
                 let shard_keys = owners.iter().filter(|(_, owner)| **owner == shard);
                 Some(answer(shard_keys.map(|(key, _)| &key[..]).collect(), span, reverse, rows_max, visit))

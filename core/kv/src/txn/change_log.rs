@@ -185,8 +185,6 @@ impl Transaction {
         let mut span = Span { start, end };
         loop {
             let rows_max = knob::change_page_rows();
-            let lock = LockMode::None;
-            let wait = LockWait::No;
             let batch = self
                 .scan(ScanRequest {
                     index_ref: COMMITS,
@@ -194,8 +192,6 @@ impl Transaction {
                     span,
                     reverse: false,
                     rows_max,
-                    lock,
-                    wait,
                 })
                 .await?;
             let all: Result<Vec<_>, _> = batch.rows.iter().map(RecordedCommit::decode).collect();

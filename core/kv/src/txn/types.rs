@@ -162,10 +162,6 @@ pub struct ScanRequest {
     pub reverse: bool,
     /// The maximum number of rows in this batch.
     pub rows_max: usize,
-    /// The lock to take on each row found.
-    pub lock: LockMode,
-    /// What to do if another transaction holds a lock.
-    pub wait: LockWait,
 }
 
 /// The result of one scan request. It may be empty although a part of the span is unread.

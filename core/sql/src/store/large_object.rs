@@ -20,10 +20,9 @@ use shardforge_base::limit;
 use shardforge_base::map::stable_hash;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
-use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
-use shardforge_kv::txn::types::{CommandNumber, Found, LockWait, RowWrite, ScanRequest, WriteKind};
+use shardforge_kv::txn::types::{CommandNumber, Found, RowWrite, ScanRequest, WriteKind};
 
 /// The OID of `pg_largeobject`.
 pub const CLASS: u32 = 2613;
@@ -153,8 +152,6 @@ impl LargeObjectScan {
         command: CommandNumber,
     ) -> Result<Option<Vec<Found>>, TxnError> {
         let Some(span) = self.rest.take() else { return Ok(None) };
-        let lock = LockMode::None;
-        let wait = LockWait::No;
         let rows_max = limit::KEYS_READ_MAX;
         let request = ScanRequest {
             index_ref: self.table,
@@ -162,8 +159,6 @@ impl LargeObjectScan {
             span,
             reverse: false,
             rows_max,
-            lock,
-            wait,
         };
         let batch = txn.scan_as_of(request, command).await?;
         self.rest = batch.resume;

@@ -51,8 +51,6 @@ pub(super) async fn rows_in(
             span: rest,
             reverse: false,
             rows_max: limit::SCAN_ROWS_MAX,
-            lock: LockMode::None,
-            wait: LockWait::No,
         };
         let batch = txn.scan(request).await?;
         rows.extend(batch.rows);

@@ -24,7 +24,7 @@ use super::world::{TABLE, World, get, hash_of, index_ref, key};
 use crate::replica::request::LockMode;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
-use crate::txn::types::{Found, Isolation, LockWait, RowWrite, ScanRequest, TxnOptions, WriteKind};
+use crate::txn::types::{Found, Isolation, RowWrite, ScanRequest, TxnOptions, WriteKind};
 use shardforge_base::key::Span;
 use shardforge_base::routing::Route;
 
@@ -71,8 +71,6 @@ async fn scan(txn: &Transaction) -> Result<String, TxnError> {
             span,
             reverse: false,
             rows_max: 10,
-            lock: LockMode::None,
-            wait: LockWait::No,
         };
         let batch = txn.scan(request).await?;
         rows.extend(batch.rows.iter().map(|row| format!("{}={}", row.key.0[8], show(Some(row)))));

@@ -14,7 +14,9 @@ use crate::replica::request::LockMode;
 use crate::replica::testing::NODE;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
-use crate::txn::types::{GetRequest, LockWait, RowWrite, ScanRequest, TxnOptions, WriteKind};
+use crate::txn::types::{
+    CommandNumber, GetRequest, LockWait, RowLockMode, RowWrite, ScanRequest, TxnOptions, WriteKind,
+};
 use shardforge_base::id::{Incarnation, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
@@ -111,10 +113,9 @@ impl Client {
                 span,
                 reverse,
                 rows_max: 2,
-                lock,
-                wait: LockWait::Timeout(LOCK_WAIT),
             };
-            let batch = self.txn.scan(request).await?;
+            let lock = RowLockMode { mode: lock, only_reads: true };
+            let batch = self.txn.scan_and_lock(request, lock, CommandNumber::NEWEST).await?;
             for row in batch.rows {
                 assert!(found.insert(row.key, (row.row, row.version)).is_none(), "row twice");
             }

@@ -321,8 +321,6 @@ fn scans_merge_shards_and_own_writes_both_ways() {
                     span,
                     reverse,
                     rows_max: 2,
-                    lock: LockMode::None,
-                    wait: LockWait::Forever,
                 };
                 let batch = txn.scan(request).await.unwrap();
                 assert!(batch.rows.len() <= 2);

@@ -308,9 +308,10 @@ impl LockTable {
         Ok(Acquired::Queued(answer))
     }
 
-    /// Ends all cycles that contain a waiter.
+    /// Ends all cycles that contain a waiter. Each round ends a wait, or takes a transaction out of all cycles.
     fn break_cycles(&mut self, txn: TxnId) {
-        while self.waiting.contains_key(&txn) {
+        // A victim no longer waits. Its link to its session would look like a cycle that nothing can end.
+        while self.waiting.contains_key(&txn) || self.elsewhere.contains_key(&txn) {
             let Some(cycle) = self.find_cycle(txn) else { break };
             self.break_cycle(&cycle);
         }
@@ -325,9 +326,7 @@ impl LockTable {
         self.elsewhere.remove(&txn.id);
         if !blockers.is_empty() && !self.victims.contains_key(&txn.id) {
             self.elsewhere.insert(txn.id, (txn, blockers.to_vec()));
-            while let Some(cycle) = self.find_cycle(txn.id) {
-                self.break_cycle(&cycle);
-            }
+            self.break_cycles(txn.id);
         }
         match self.victims.remove(&txn.id) {
             Some(cycle) => Err(ReplicaError::Deadlock(cycle)),

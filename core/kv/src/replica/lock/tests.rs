@@ -95,6 +95,16 @@ fn a_session_and_its_transaction_are_one_in_a_deadlock() {
 }
 
 #[test]
+fn the_search_ends_with_a_victim_that_waits_elsewhere_and_has_a_session() {
+    let mut table = LockTable::new(1);
+    table.link(txn(2).id, txn(12).id);
+    assert!(granted(request(&mut table, 12, 0, Exclusive)));
+    let _one = wait(request(&mut table, 1, 0, Exclusive));
+    let result = table.wait_elsewhere(txn(2), &[txn(1).id]);
+    assert!(matches!(result, Err(ReplicaError::Deadlock(_))));
+}
+
+#[test]
 fn a_transaction_can_release_its_later_locks() {
     let mut table = LockTable::new(1);
     let token = |acquired| match acquired {

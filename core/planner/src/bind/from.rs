@@ -29,6 +29,27 @@ pub(super) fn locking_all(query: &Query, lock: RowLock) -> Query {
     query
 }
 
+/// Whether a subquery leaves the locks of [`locking_all`] to the outer query, which then locks only the rows that it returns.
+pub(super) fn passes_locks(query: &Query) -> bool {
+    query.locking.is_empty() && query.order_by.is_empty()
+}
+
+/// Removes the locks from the top of such a subquery, and adds them to its scope. Its result then also has the ids of the rows,
+/// and the columns that a recheck may need. A subquery with another operator above its locks keeps them.
+pub(super) fn lift_locks(mut plan: LogicalPlan, scope: &mut Scope) -> LogicalPlan {
+    if let LogicalPlan::Project { input: top, exprs: trimmed } = &mut plan
+        && trimmed.iter().enumerate().all(|(at, expr)| *expr == Expr::Column(at))
+        && let LogicalPlan::Lock { input: select, tables } = &mut **top
+        && let LogicalPlan::Project { input, exprs } = &mut **select
+        && !exprs.iter().any(Expr::is_volatile)
+    {
+        exprs.extend((0..input.width()).map(Expr::Column));
+        scope.locked.append(tables);
+        return std::mem::replace(select, LogicalPlan::one_row());
+    }
+    plan
+}
+
 impl Binder<'_> {
     /// Binds the items of FROM. The scope of the level then contains their columns.
     /// `lock` returns the row lock, such as FOR UPDATE, that the query requests for the item with a name or alias.
@@ -111,10 +132,14 @@ impl Binder<'_> {
                 // Only a LATERAL subquery can read the items to its left.
                 self.level().scope = if *lateral { left.clone() } else { Scope::default() };
                 let locked = lock(&alias.name.text).map(|lock| locking_all(query, lock));
+                let lifts = locked.is_some() && !lateral && passes_locks(query);
                 let query = locked.as_ref().unwrap_or(query);
                 let (mut bound, captures) = self.nested(|binder| binder.query(query, None))?;
                 rename(&mut bound.fields, &alias.columns, &alias.name.text)?;
                 self.level().scope = derived(&alias.name.text, &bound.fields);
+                if lifts {
+                    bound.plan = lift_locks(bound.plan, &mut self.level().scope);
+                }
                 let captures = self.own_captures(captures, *lateral)?;
                 Ok((bound.plan, captures))
             }

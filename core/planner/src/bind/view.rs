@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use super::binder::Typed;
 use super::binder::{Binder, BoundQuery};
-use super::from::locking_all;
+use super::from::{lift_locks, locking_all, passes_locks};
 use super::names::{Names, Relation};
 use super::resolution::{Definer, NameResolver};
 use super::scope::{Scope, ScopeColumn};
@@ -226,7 +226,9 @@ impl Binder<'_> {
         lock: Option<RowLock>,
         scope: &mut Scope,
     ) -> Result<LogicalPlan, SqlError> {
+        let mut lifts = false;
         let mut bound = self.within_view(view, |binder, query| {
+            lifts = lock.is_some() && passes_locks(query);
             binder.query(lock.map(|lock| locking_all(query, lock)).as_ref().unwrap_or(query), None)
         })?;
         scope
@@ -255,7 +257,8 @@ impl Binder<'_> {
         let fields: Vec<Field> = stored
             .map(|(field, column)| Field { ty: column.ty.clone(), ..field.clone() })
             .collect();
-        self.retype(bound, &fields)
+        let plan = self.retype(bound, &fields)?;
+        Ok(if lifts { lift_locks(plan, scope) } else { plan })
     }
 
     /// Binds the query of a materialized view, or the condition of a policy.

@@ -68,9 +68,6 @@ pub(crate) fn locks(
         }
         if let Some(target) = root.target() {
             raise(&mut modes, target.oid, TableLockMode::RowExclusive);
-            for table in referenced_tables(target, catalog) {
-                raise(&mut modes, table.oid, TableLockMode::AccessShare);
-            }
         }
     }
     while let Some(node) = open.pop() {
@@ -114,18 +111,6 @@ pub(crate) fn locks(
             relation.lock_ids().map(move |id| (id, mode))
         })
         .collect()
-}
-
-/// Returns the tables and partitions to which a table or its partitions refer. Its writers lock them with ACCESS SHARE, because a
-/// schema change that moves their keys fences these writers, and must have waited for them.
-pub(crate) fn referenced_tables<'a>(
-    table: &Rc<TableDescriptor>,
-    catalog: &'a Catalog,
-) -> Vec<&'a Rc<TableDescriptor>> {
-    let keys = catalog.partition_tree(table).flat_map(|part| &part.foreign_keys);
-    let oids = BTreeSet::from_iter(keys.map(|key| key.table));
-    let tables = oids.into_iter().filter_map(|oid| catalog.table_by_oid(oid));
-    tables.flat_map(|table| catalog.partition_tree(table)).collect()
 }
 
 /// The modes by the OIDs of the tables.

@@ -109,17 +109,16 @@ pub(crate) async fn raise_versions(
     except: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), context).await
+    raise_all(vec![oid], except, context).await
 }
 
 /// Does the same for the tables that refer to keys which the statement has moved. Their earlier plans lock keys in the old storage.
-/// The statement has waited for the users of these plans, except at a silent node.
 pub(crate) async fn fence_referring(context: &ExecContext) -> Result<(), SqlError> {
     let mut all = BTreeSet::new();
     for (table, index) in context.moved_keys.take() {
         all.extend(referring(&*context.open.catalog().await?, table, index));
     }
-    raise_all(all.into_iter().collect(), 0, None, context).await
+    raise_all(all.into_iter().collect(), 0, context).await
 }
 
 /// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
@@ -173,17 +172,13 @@ async fn renew(locked: &Locked<TableDescriptor>, context: &ExecContext) -> Resul
     new_version::replace(context, locked, &new).await
 }
 
-async fn raise_all(
-    mut open: Vec<u32>,
-    except: u32,
-    from: Option<TableLockMode>,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
+async fn raise_all(mut open: Vec<u32>, except: u32, context: &ExecContext) -> Result<(), SqlError> {
     while let Some(oid) = open.pop() {
-        let Some(locked) = lock::bind_against(context, from, |catalog: &Catalog| {
-            Ok(catalog.table_by_oid(oid).cloned())
-        })
-        .await?
+        let Some(locked) =
+            lock::bind_against(context, TableLockMode::ShareRowExclusive, |catalog: &Catalog| {
+                Ok(catalog.table_by_oid(oid).cloned())
+            })
+            .await?
         else {
             continue;
         };

@@ -12,7 +12,6 @@ use crate::scan::Scanner;
 use crate::scan_keys::key_value;
 use crate::stored_row::decoded;
 use crate::stored_row::lock_rows;
-use crate::table_uses::referenced_tables;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::table_lock::TableLockMode;
@@ -180,13 +179,7 @@ impl ForeignLink {
         let table = if referring.is_some() { &self.child } else { &self.parent };
         let mode = referring.unwrap_or(TableLockMode::RowShare);
         let catalog = context.catalog()?;
-        let referenced = match mode {
-            TableLockMode::RowExclusive => referenced_tables(&table.descriptor, &catalog),
-            _ => Vec::new(), // no rows are written
-        };
-        let referenced = referenced.into_iter().map(|table| (table, TableLockMode::AccessShare));
-        let parts = catalog.partition_tree(&table.descriptor).map(|part| (part, mode));
-        for (part, mode) in parts.chain(referenced) {
+        for part in catalog.partition_tree(&table.descriptor) {
             if !context.open.lock_reached(part, mode, context.facts.wait, &context.services).await?
             {
                 return Ok(false);

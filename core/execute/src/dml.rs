@@ -220,7 +220,7 @@ async fn update_rows(
     writer.finish().await
 }
 
-/// Returns the assigned and computed columns that belong to a unique index or a partition key. A change of their values needs a stronger
+/// Returns the assigned and computed columns to which a foreign key could refer, or that belong to a partition key. A change of their values needs a stronger
 /// lock.
 pub(crate) fn key_columns(
     access: &TableAccess,
@@ -229,10 +229,8 @@ pub(crate) fn key_columns(
 ) -> Vec<usize> {
     let mut columns = Vec::new();
     let add = |table: &Rc<TableDescriptor>, columns: &mut Vec<usize>| {
-        let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
-        unique
-            .chain(table.routing().map(|partitioning| &partitioning.key))
-            .for_each(|index| columns.extend(index.ordinals(table)));
+        columns.extend(table.referable_columns());
+        columns.extend(table.routing().iter().flat_map(|routing| routing.key.ordinals(table)));
     };
     match access.descriptor.routing().and_then(|_| context.catalog().ok()) {
         Some(catalog) => {

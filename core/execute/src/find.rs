@@ -64,8 +64,9 @@ impl<'a> RowFinder<'a> {
                 && locks_while_reading(source, run)
                 && (self.mode.is_constant()
                     || run.context.open.isolation == Isolation::Serializable)
+                && let Some(rows) = self.lock_one(source, key, run).await?
             {
-                return self.lock_one(source, key, run).await.map(Some);
+                return Ok(Some(rows));
             }
             self.search = Some(Box::new(Search::new(self.source, self.access, self.mode)));
         }
@@ -75,16 +76,16 @@ impl<'a> RowFinder<'a> {
         }
     }
 
-    /// Reads and locks the row with a primary key in one request.
+    /// Reads and locks the row with a primary key in one request. Returns `None` if its new values must be checked first.
     async fn lock_one(
         &self,
         source: &ModifySource,
         key: &[Expr],
         run: &PlanState,
-    ) -> Result<Vec<WideRow>, SqlError> {
+    ) -> Result<Option<Vec<WideRow>>, SqlError> {
         let values = run.values(key, &[]).await?;
         if values.iter().any(Datum::is_null) {
-            return Ok(Vec::new());
+            return Ok(Some(Vec::new()));
         }
         let (key, Route::Hash(hash)) = self.access.point(&values) else {
             return Err(SqlError::new(
@@ -93,34 +94,35 @@ impl<'a> RowFinder<'a> {
             ));
         };
         let lock = RowLockMode::to_write(self.mode.weakest);
-        let wait = run.context.facts.wait;
+        let only_tries = checks_first(self.mode, run);
+        let wait = if only_tries { LockWait::No } else { run.context.facts.wait };
         let scope = LockScope { command: run.command, since: None, wait };
         let subqueries = &mut Subqueries::new(&source.subqueries);
-        let rows = match run
-            .context
-            .open
-            .txn
-            .lock_one(self.access.rows(), (key, hash), lock, scope)
-            .await?
-        {
-            LockOutcome::Locked(found) | LockOutcome::Unlocked(found) => {
+        let txn = &run.context.open.txn;
+        let rows = match txn.lock_one(self.access.rows(), (key, hash), lock, scope).await {
+            Ok(LockOutcome::Locked(found) | LockOutcome::Unlocked(found)) => {
                 point::matching_row(&source.scan, self.access, run, found, true).await?
             }
+            Ok(_) | Err(TxnError::LockTimeout) if only_tries => return Ok(None),
             outcome => {
                 let key = self.access.point(&values).0;
                 let row = WantedRow { access: self.access, key, version: None, lock };
-                let state = Box::pin(followed(&row, outcome, wait, run)).await?;
-                return Ok(Vec::from_iter(
-                    Box::pin(rescanned(source, subqueries, state, run)).await?,
-                ));
+                let state = Box::pin(followed(&row, outcome?, wait, run)).await?;
+                let row = Box::pin(rescanned(source, subqueries, state, run)).await?;
+                return Ok(Some(Vec::from_iter(row)));
             }
         };
         let mut out = Vec::with_capacity(1);
         for row in rows {
             out.extend(widened(source, subqueries, row, run).await?);
         }
-        Ok(out)
+        Ok(Some(out))
     }
+}
+
+/// Whether a row is checked before a wait. SERIALIZABLE may read it again at a later timestamp.
+fn checks_first(mode: &ChangeMode<'_>, run: &PlanState) -> bool {
+    mode.checks_first() && run.context.open.isolation != Isolation::Serializable
 }
 
 /// Whether the scan locks the rows that it reads. For a repeated SERIALIZABLE statement this prevents further conflicts.
@@ -239,6 +241,15 @@ impl<'a> Search<'a> {
 
         let mut out = Vec::with_capacity(self.candidates.len());
         while !self.candidates.is_empty() && (out.is_empty() || self.locker.is_ready()) {
+            if checks_first(self.mode, run) {
+                let wanted = wanted_rows(self.access, &self.candidates, &self.locks);
+                let is_free = self.locker.try_next(wanted, run).await;
+                let (row, wide) = &self.candidates[0];
+                if !matches!(is_free, Ok(true)) && !self.used.contains(&row.key) {
+                    Box::pin(self.mode.check(self.access, (row, wide), run)).await?;
+                }
+                is_free?;
+            }
             let wanted = wanted_rows(self.access, &self.candidates, &self.locks);
             let state = self.locker.next(wanted, (run.context.facts.wait, false), run).await?;
             let Some((candidate, _)) = self.candidates.pop_front().zip(self.locks.pop_front())

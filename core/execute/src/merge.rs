@@ -178,8 +178,19 @@ impl<'a> Merge<'a> {
                 if !self.locker.is_ready() {
                     self.writer.finish().await?;
                 }
-                let wanted = all.iter().filter_map(|row| row.wanted(&self.access));
-                state = self.locker.next(wanted, (run.context.facts.wait, false), run).await?;
+                let wanted = || all.iter().filter_map(|row| row.wanted(&self.access));
+                let table = &self.access.descriptor;
+                let mode = ChangeMode::of_update(table, &first.action.values, &self.keys);
+                if let Some(old) = first.target.as_ref().filter(|_| !first.is_delete())
+                    && mode.checks_first()
+                {
+                    let is_free = self.locker.try_next(wanted(), run).await;
+                    if !matches!(is_free, Ok(true)) {
+                        Box::pin(mode.check(&self.access, (old, &first.wide), run)).await?;
+                    }
+                    is_free?;
+                }
+                state = self.locker.next(wanted(), (run.context.facts.wait, false), run).await?;
             }
             let Some(first) = all.pop_front() else { break };
             let rows = match state {

@@ -9,24 +9,26 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use crate::constraints;
 use crate::partition::holder;
 use crate::row_id::{LOOKS_MAX, OldRow, changed_too_often};
 use crate::run::PlanState;
 use crate::stored_row::decoded;
+use crate::write::TableWriter;
+use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
-use shardforge_base::routing::Route;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::{LockMode, LockTarget};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::ordered_locks::{KeyLock, LockOutcome, LockScope};
-use shardforge_kv::txn::types::{Found, Isolation, LockWait, RowLockMode};
+use shardforge_kv::txn::types::{Isolation, LockWait, RowLockMode};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::store::table_access::{TableAccess, lock_failure};
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{Expr, is_identical};
+use shardforge_value::expr::Expr;
 
 /// The rows that the first request after a busy row tries.
 const TRIED_ROWS_MIN: usize = 8;
@@ -118,6 +120,23 @@ impl RowLocker {
         Ok(self.known.pop_front().unwrap_or(RowState::Gone))
     }
 
+    /// Tries to lock the first one of `rows`. Returns whether [`Self::next`] will find it unchanged and without a wait.
+    ///
+    /// # Errors
+    ///
+    /// 40001 for a changed row at REPEATABLE READ.
+    pub(crate) async fn try_next<'a>(
+        &mut self,
+        rows: impl Iterator<Item = WantedRow<'a>>,
+        run: &PlanState,
+    ) -> Result<bool, SqlError> {
+        let state = self.next(rows, (LockWait::No, true), run).await?;
+        let is_same = matches!(state, RowState::Same);
+        self.known.push_front(state);
+        self.known.pop_back_if(|last| matches!(last, RowState::Busy));
+        Ok(is_same)
+    }
+
     /// Sends one round of requests, and adds the states of the first rows.
     async fn request(
         &mut self,
@@ -181,10 +200,11 @@ pub(crate) async fn followed(
     for hop in 0..LOOKS_MAX {
         match outcome {
             LockOutcome::Locked(Some(found)) => {
+                // The leader reports a change that conflicts with KEY SHARE as a move.
                 let is_tolerated = hop == 0
                     && row.lock.mode == LockMode::KeyShared
                     && open.isolation != Isolation::Serializable;
-                if is_tolerated && has_same_keys(row, &found, run).await? {
+                if is_tolerated {
                     return Ok(RowState::Same);
                 } else if is_fixed {
                     return Err(updated());
@@ -208,7 +228,9 @@ pub(crate) async fn followed(
             }
             LockOutcome::Moved(key, _) if key.0.is_empty() => {
                 let message = "tuple to be locked was already moved to another partition due to concurrent update";
-                return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message));
+                // PostgreSQL gives this error too, so the statement is not repeated.
+                let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message);
+                return Err(error.with(|fields| fields.is_raised = true));
             }
             LockOutcome::Moved(key, at) => {
                 let lock = row.key_lock(key, open.txn.row_target(row.lock), run)?;
@@ -227,24 +249,6 @@ pub(crate) async fn followed(
         }
     }
     Err(changed_too_often())
-}
-
-/// Whether a later version of a row has the same values in the columns to which a foreign key could refer.
-async fn has_same_keys(
-    row: &WantedRow<'_>,
-    newest: &Found,
-    run: &PlanState,
-) -> Result<bool, SqlError> {
-    let access = holder(row.access, &row.key, &run.context)?;
-    let route = Route::Hash(access.hash_of_key(&row.key)?);
-    let Some(old) =
-        run.context.open.txn.get_one(access.rows(), route, &row.key, run.command).await?
-    else {
-        return Ok(false);
-    };
-    let old = access.decode_lazily(&old.row)?;
-    let new = access.decode_lazily(&newest.row)?;
-    Ok(access.descriptor.referable_columns().all(|at| is_identical(&old[at], &new[at])))
 }
 
 /// Makes the locks of rows exclusive, because their keys change or they are deleted.
@@ -278,10 +282,13 @@ pub(crate) struct ChangeMode<'a> {
     pub(crate) weakest: LockMode,
     /// The assignments whose values decide whether a key changes.
     keys: Vec<&'a (usize, Expr)>,
+    /// All assignments, if the new row is checked before a wait for the old one.
+    checked: Option<&'a [(usize, Expr)]>,
 }
 
 impl<'a> ChangeMode<'a> {
-    pub(crate) const DELETE: Self = Self { weakest: LockMode::Exclusive, keys: Vec::new() };
+    pub(crate) const DELETE: Self =
+        Self { weakest: LockMode::Exclusive, keys: Vec::new(), checked: None };
 
     /// Returns the rule of an UPDATE. `columns` are those whose change needs an exclusive lock.
     pub(crate) fn of_update(
@@ -291,15 +298,41 @@ impl<'a> ChangeMode<'a> {
     ) -> Self {
         let keys = Vec::from_iter(assignments.iter().filter(|(at, _)| columns.contains(at)));
         // A trigger runs after the lock, and a volatile value is computed only once.
-        let is_before = |kind: TriggerKind| {
-            [TriggerKind::BEFORE, TriggerKind::UPDATE, TriggerKind::ROW]
-                .into_iter()
-                .all(|bit| kind.has(bit))
-        };
-        let is_unknown = keys.iter().any(|(_, value)| {
-            value.is_volatile() || table.triggers.iter().any(|trigger| is_before(trigger.kind))
-        });
-        if is_unknown { Self::DELETE } else { Self { weakest: LockMode::NoKeyExclusive, keys } }
+        let bits = [TriggerKind::BEFORE, TriggerKind::UPDATE, TriggerKind::ROW];
+        let is_before = |kind: TriggerKind| bits.into_iter().all(|bit| kind.has(bit));
+        let has_trigger = table.triggers.iter().any(|trigger| is_before(trigger.kind));
+        if keys.iter().any(|(_, value)| has_trigger || value.is_volatile()) {
+            return Self::DELETE;
+        }
+        let is_checked = !table.checks.is_empty()
+            && !has_trigger
+            && !assignments.iter().any(|(_, value)| value.is_volatile());
+        Self { weakest: LockMode::NoKeyExclusive, keys, checked: is_checked.then_some(assignments) }
+    }
+
+    /// Whether the statement tries a lock first, and calls [`Self::check`] if the row is busy or has changed.
+    pub(crate) fn checks_first(&self) -> bool {
+        self.checked.is_some()
+    }
+
+    /// Checks the new row that the version of the snapshot gives. The assignments read `wide`.
+    pub(crate) async fn check(
+        &self,
+        access: &Rc<TableAccess>,
+        (old, wide): (&OldRow, &[Datum]),
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
+        let context = &run.context;
+        let stored = holder(access, &old.key, context)?;
+        // A partition or a child table can have its own triggers and columns.
+        let is_other = stored.descriptor.id != access.descriptor.id
+            && (!stored.descriptor.triggers.is_empty() || access.descriptor.routing().is_none());
+        let Some(assignments) = self.checked.filter(|_| !is_other) else { return Ok(()) };
+        let mut new = old.values.clone();
+        run.assign(assignments, wide, &mut new).await?;
+        let given = Vec::from_iter(assignments.iter().map(|(at, _)| *at));
+        constraints::compute(access, context, &mut new, Some((&old.values, &given))).await?;
+        TableWriter::for_changes(context, Rc::clone(access)).check(privilege::UPDATE, &new).await
     }
 
     /// Whether all rows get the weakest mode.

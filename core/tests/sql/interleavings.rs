@@ -1,4 +1,4 @@
-//! How inserts meet other transactions: unique keys, ON CONFLICT and exclusion constraints. `keys.txt` has the cases.
+//! How transactions meet. `keys.txt` has cases with unique keys and exclusion constraints, and `rows.txt` cases with row locks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,16 @@ use crate::harness::{World, new_replies};
 
 #[test]
 fn inserts_wait_as_in_postgresql() {
-    for case in include_str!("keys.txt").split("\n\n").skip(1) {
+    run_all(include_str!("keys.txt"));
+}
+
+#[test]
+fn rows_are_locked_as_in_postgresql() {
+    run_all(include_str!("rows.txt"));
+}
+
+fn run_all(cases: &str) {
+    for case in cases.split("\n\n").skip(1) {
         run(case, CoreConfig::default());
         run(case, CoreConfig { initial_shard_count: 16, ..CoreConfig::default() });
         run(case, CoreConfig { spill_bytes: 10_000, ..CoreConfig::default() });

@@ -10,8 +10,9 @@
 //!   → flags u8 ‖ schema version varint ‖ hash16 u16be [‖ length varint ‖ successor] ‖ row
 //! ```
 //!
-//! The flags are 1 for a tombstone, 2 if a successor follows, and 4 for a row that takes the key of another one. The
-//! successor is the new key of the row that had this key. See `docs/decisions/1300-row-identity.md`.
+//! The flags are 1 for a tombstone, 2 if a successor follows, 4 for a row that takes the key of another one, and 8 for
+//! a change under an exclusive lock. The successor is the new key of the row that had this key.
+//! See `docs/decisions/1300-row-identity.md`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ pub const HEADER_BYTES_MAX: usize = 8;
 const MOVED: u8 = 2;
 /// The flag of a row that is not the previous row of its key.
 const REPLACES: u8 = 4;
+/// The flag of a change that conflicts with FOR KEY SHARE.
+const EXCLUSIVE: u8 = 8;
 
 /// How a version relates to the previous row of its key.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -39,6 +42,8 @@ pub enum Succession {
     /// It is a version of that row, or its tombstone.
     #[default]
     Same,
+    /// It is a version of that row, and its writer had an exclusive lock. So its unique keys may have changed.
+    Exclusive,
     /// It is another row. The previous one, if there was one, is deleted.
     Replaced,
     /// The previous row has got this key. An empty key means that the row has left the table.
@@ -76,6 +81,7 @@ pub fn encode_after(succession: &Succession, header: VersionHeader, row: &[u8]) 
     put_header(&mut out, header);
     match succession {
         Succession::Same => {}
+        Succession::Exclusive => out[0] |= EXCLUSIVE,
         Succession::Replaced => out[0] |= REPLACES,
         Succession::Moved(key) => {
             out[0] |= MOVED;
@@ -123,7 +129,7 @@ pub fn decode_owned(mut value: Bytes) -> Result<VersionValue, CodecError> {
 pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let mut reader = Reader::new(value);
     let flags = reader.u8()?;
-    if flags & !(TOMBSTONE | MOVED | REPLACES) != 0 {
+    if flags & !(TOMBSTONE | MOVED | REPLACES | EXCLUSIVE) != 0 {
         return Err(CodecError::Malformed("version has unknown flags"));
     }
     let schema = u32::try_from(reader.varint()?)
@@ -144,7 +150,12 @@ pub fn is_tombstone(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & TOMBSTONE != 0)
 }
 
-/// Whether an encoded version has another [`Succession`] than `Same`.
+/// Whether an encoded version has [`Succession::Exclusive`].
+pub fn is_exclusive(value: &[u8]) -> bool {
+    value.first().is_some_and(|flags| flags & EXCLUSIVE != 0)
+}
+
+/// Whether an encoded version has [`Succession::Replaced`] or [`Succession::Moved`].
 pub fn changes_identity(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & (MOVED | REPLACES) != 0)
 }

@@ -58,6 +58,8 @@ pub(super) struct Buffered {
     pub(super) origin: Origin,
     /// Whether the stored row of this key has left the table.
     pub(super) has_left: bool,
+    /// Whether the row was changed under an exclusive lock.
+    is_exclusive: bool,
     pub(super) expect: Expect,
     pub(super) tag: u32,
     pub(super) command: CommandNumber,
@@ -198,6 +200,7 @@ impl Buffer {
             row,
             origin,
             has_left,
+            is_exclusive: known.is_some_and(|known| known.is_exclusive || known.row.is_none()),
             expect,
             tag,
             command,
@@ -224,6 +227,13 @@ impl Buffer {
         (self.bytes, self.replaced_bytes) = (bytes, replaced_bytes);
         self.writes.insert(key, new);
         Ok(())
+    }
+
+    /// Records that the newest write of a key was made under an exclusive lock.
+    pub(super) fn mark_exclusive(&mut self, key: &Key) {
+        if let Some(write) = self.writes.get_mut(key) {
+            write.is_exclusive = true;
+        }
     }
 
     /// Returns the origin of an insert, and whether the write takes the stored row out of its table.
@@ -317,10 +327,10 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
         let succession = match successors.get(key) {
             Some(to) => Succession::Moved(Box::new(Key::clone(to))),
             None if write.has_left => Succession::Moved(Box::default()),
-            None if write.origin == Origin::Stored || index_ref.index != IndexId(0) => {
-                Succession::Same
-            }
-            None => Succession::Replaced,
+            None if index_ref.index != IndexId(0) => Succession::Same,
+            None if write.origin != Origin::Stored => Succession::Replaced,
+            None if write.is_exclusive && row.is_some() => Succession::Exclusive,
+            None => Succession::Same,
         };
         let shard = map.route_row(index_ref, hash);
         let last = match open.iter().position(|(other, ..)| *other == shard) {

@@ -299,7 +299,13 @@ impl Transaction {
                 | WriteKind::Move(_)
                 | WriteKind::Free => checked.remove(&write.key),
             };
-            self.state.borrow_mut().buffer.put(write, expect)?;
+            let is_exclusive = matches!(write.kind, WriteKind::Put(_))
+                && !write.index_ref.is_system()
+                && self.held_mode(&write.key) == LockMode::Exclusive;
+            let marked = is_exclusive.then(|| write.key.clone());
+            let buffer = &mut self.state.borrow_mut().buffer;
+            buffer.put(write, expect)?;
+            marked.inspect(|key| buffer.mark_exclusive(key));
         }
         Ok(())
     }

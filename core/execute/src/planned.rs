@@ -265,8 +265,8 @@ pub struct Planned {
     pub access: Option<Rc<TableAccess>>,
     /// The locks of tables and views that it takes before it runs, in their order.
     pub tables: Rc<[(TableId, TableLockMode)]>,
-    /// Whether it names a system view.
-    pub reads_system_view: bool,
+    /// Whether it reads data of its snapshot beside its tables: through a system view, a STABLE routine or a built-in function.
+    pub reads_indirectly: bool,
     /// Whether table uses need not be recorded if the transaction consists only of this statement.
     pub is_brief: bool,
     /// No new relation can change the meaning of its names.
@@ -376,7 +376,7 @@ fn bind_and_optimize(
         tables,
         calls_writers,
         searched_bytes: Cell::new(0),
-        has_system_view: Cell::new(false),
+        reads_indirectly: Cell::new(false),
         volatility,
         outputs,
     };
@@ -431,7 +431,7 @@ fn bind_and_optimize(
         may_read_target,
         outputs: names.outputs.take(),
         is_call,
-        reads_system_view: names.has_system_view.get(),
+        reads_indirectly: names.reads_indirectly.get(),
         is_brief: is_simple && is_brief(&plan, tables.len(), &facts.catalog),
         has_fixed_names: super::blind::has_fixed_names(facts),
         tables,
@@ -446,7 +446,7 @@ struct Recorder<'a> {
     facts: &'a PlanFacts,
     /// The OIDs of the tables and views, once for each lookup.
     tables: RefCell<Vec<u32>>,
-    has_system_view: Cell<bool>,
+    reads_indirectly: Cell<bool>,
     variables: VariableLookup<'a>,
     rules: &'a [TypeRules],
     resolved: Option<&'a Resolutions>,
@@ -470,7 +470,7 @@ impl Recorder<'_> {
             self.tables.borrow_mut().push(view.oid);
             self.needs.borrow_mut().view.get_or_insert_with(|| view.name.clone());
         } else if let Some(bind::Relation::View { .. }) = &found {
-            self.has_system_view.set(true);
+            self.reads_indirectly.set(true);
         }
         found
     }
@@ -531,6 +531,12 @@ impl Names for Recorder<'_> {
                 || self.facts.lookup().may_write(routine, &self.searched_bytes),
         );
         self.volatility.update(|known| known.max(Some(routine.options.volatility)));
+        self.reads_indirectly.update(|known| known || routine.options.volatility == 's');
+    }
+
+    fn note_function(&self, name: &str) {
+        let reads = name.starts_with("lo_") || name.starts_with("to_reg");
+        self.reads_indirectly.update(|known| known || reads);
     }
 
     fn variable(&self, names: &[ast::Name]) -> Option<(usize, usize, NamePrecedence)> {

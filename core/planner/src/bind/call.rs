@@ -134,6 +134,7 @@ impl Binder<'_> {
     /// Requires EXECUTE on a built-in function. A qualified member of an extension also needs USAGE on its schema.
     fn require_call(&self, call: &FunctionCall, function: &FunctionDef) -> Result<(), SqlError> {
         self.require_function(function.oid)?;
+        self.names.note_function(function.name);
         let schema = call.name.schema().filter(|_| extension_of(function.oid).is_some());
         schema.map_or(Ok(()), |schema| self.require_schema(&call.name, &schema.text))
     }

@@ -97,6 +97,9 @@ pub trait Names {
     /// Records that the statement calls a routine.
     fn note_routine(&self, _routine: &RoutineDescriptor) {}
 
+    /// Records that the statement calls the built-in function with a name.
+    fn note_function(&self, _name: &str) {}
+
     /// Reports the name that CALL passes for its next output parameter.
     fn note_output(&self, _argument: &[shardforge_parser::ast::Name]) {}
     /// Finds the variable of a routine with which a name begins: its parameter, the number of parts that it takes, and

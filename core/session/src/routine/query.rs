@@ -331,9 +331,9 @@ impl CallFrame {
                 let facts = PlanFacts::of(&context).await?;
                 let planned = plan(&facts);
                 // An error may be about a table that is newer than the lease of the catalog.
-                let needs_snapshot = planned.as_ref().map_or(true, |planned| {
-                    !planned.tables.is_empty() || planned.reads_system_view
-                });
+                let needs_snapshot = planned
+                    .as_ref()
+                    .map_or(true, |planned| !planned.tables.is_empty() || planned.reads_indirectly);
                 if needs_snapshot && std::mem::take(&mut is_stale) {
                     Box::pin(open.begin_statement(&context.services)).await?;
                     continue;

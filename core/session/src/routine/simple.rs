@@ -39,6 +39,7 @@ impl SimpleExpr {
         };
         let is_alone = rows.len() == 1
             && planned.plan.ctes.is_empty()
+            && !planned.reads_indirectly
             && planned.needs.requirements.is_empty();
         if !is_alone || count < planned.plan.parameter_slots || expr.is_volatile() {
             return None;

@@ -1,6 +1,6 @@
 //! WHERE CURRENT OF: follows the row of a cursor through the commits of other transactions.
 
-use crate::partition::{access_in, changed_in_use, holder};
+use crate::partition::parts::{access_in, changed_in_use, holder};
 use crate::row_id::{LOOKS_MAX, changed_too_often, named_row};
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
@@ -50,7 +50,7 @@ async fn present_key(
 ) -> Result<Option<Key>, SqlError> {
     let txn = &context.open.txn;
     let command = context.nesting.command.get();
-    let target = LockTarget::Row { only_reads: true, is_fixed: true };
+    let target = LockTarget::Row { only_reads: true, is_fixed: true, reports_exclusive: false };
     for _ in 0..LOOKS_MAX {
         // A lock reports the end of a row. The statement itself takes the lock that it needs, and waits for it.
         let hash = access.hash_of_key(&key)?;

@@ -246,12 +246,12 @@ impl<'a> Search<'a> {
                 let is_free = self.locker.try_next(wanted, run).await;
                 let (row, wide) = &self.candidates[0];
                 if !matches!(is_free, Ok(true)) && !self.used.contains(&row.key) {
-                    Box::pin(self.mode.check(self.access, (row, wide), run)).await?;
+                    Box::pin(self.mode.check(self.access, row, wide, run)).await?;
                 }
                 is_free?;
             }
             let wanted = wanted_rows(self.access, &self.candidates, &self.locks);
-            let state = self.locker.next(wanted, (run.context.facts.wait, false), run).await?;
+            let state = self.locker.next(wanted, run.context.facts.wait, false, run).await?;
             let Some((candidate, _)) = self.candidates.pop_front().zip(self.locks.pop_front())
             else {
                 break;
@@ -425,7 +425,7 @@ impl<'a> Search<'a> {
             let wanted = std::iter::once(WantedRow::new(self.access, &row, lock));
             if lock.mode == LockMode::Exclusive
                 && matches!(
-                    RowLocker::default().next(wanted, (LockWait::No, true), run).await?,
+                    RowLocker::default().next(wanted, LockWait::No, true, run).await?,
                     RowState::Busy
                 )
             {

@@ -17,19 +17,21 @@ use crate::operator::{BoxOperator, Operator};
 use crate::partition::access_in;
 use crate::project::projection;
 use crate::recheck::Rechecker;
-use crate::row_id::{LOOKS_MAX, changed_too_often, lock_mode, named_row};
+use crate::row_id::{LOOKS_MAX, changed_too_often, named_row};
 use crate::row_locks::{RowLocker, RowState, WantedRow};
 use crate::run::{Pending, PlanState, bytes_of};
 use crate::source::ScanOp;
 use crate::stored_row::lock_rows;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{
     CommandNumber, Isolation, LockWait, Locking, ReadMark, RowLockMode,
 };
-use shardforge_parser::ast::LockWait as WaitClause;
-use shardforge_planner::plan::{Access, PhysicalPlan, Recheck, RowLockTarget};
+use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::plan::{Access, PhysicalPlan, Recheck, RowLock, RowLockTarget};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -40,8 +42,9 @@ struct Table {
     column: usize,
     access: Rc<TableAccess>,
     lock: RowLockMode,
-    /// The wait, and whether a busy row is skipped.
-    wait: (LockWait, bool),
+    wait: LockWait,
+    /// Whether a busy row is skipped.
+    skips: bool,
 }
 
 impl Table {
@@ -58,7 +61,7 @@ impl Table {
 
     /// Whether the transaction has changed a locked row since the query began. PostgreSQL skips such a row.
     async fn has_own_change(&self, key: &Key, run: &PlanState) -> Result<bool, SqlError> {
-        let locking = Locking { mode: self.lock.mode, wait: self.wait.0 };
+        let locking = Locking { mode: self.lock.mode, wait: self.wait };
         let read = async |command| {
             let found =
                 lock_rows(&self.access, vec![key.clone()], locking, command, &run.context).await?;
@@ -130,7 +133,9 @@ impl Query {
     ) -> Result<Option<Vec<RowState>>, SqlError> {
         let Self { tables, candidates, locker, is_outdated, .. } = self;
         let is_serializable = run.context.open.isolation == Isolation::Serializable;
-        let is_uniform = tables.iter().all(|table| table.wait == tables[0].wait);
+        let is_uniform = tables
+            .iter()
+            .all(|table| (table.wait, table.skips) == (tables[0].wait, tables[0].skips));
         let first = &candidates[0];
         let mut states = Vec::with_capacity(tables.len());
         for (at, table) in tables.iter().enumerate() {
@@ -144,7 +149,12 @@ impl Query {
                 .flat_map(|row| tables.iter().map(move |table| (table, row)));
             let wanted = parts.skip(at).filter_map(|(table, row)| table.wanted(row));
             match locker
-                .next(wanted.take(if is_uniform { usize::MAX } else { 1 }), table.wait, run)
+                .next(
+                    wanted.take(if is_uniform { usize::MAX } else { 1 }),
+                    table.wait,
+                    table.skips,
+                    run,
+                )
                 .await?
             {
                 RowState::Same => states.push(RowState::Same),
@@ -218,12 +228,13 @@ impl LockOp {
         let catalog = run.context.catalog()?;
         let table = |target: &RowLockTarget| {
             let (lock, wait) = lock_mode(target.lock, &target.table, run)?;
-            let wait = (wait, target.lock.wait == WaitClause::SkipLocked);
+            let skips = target.lock.wait == WaitClause::SkipLocked;
             Ok(Table {
                 column: target.column,
                 access: access_in(&catalog, &target.table),
                 lock,
                 wait,
+                skips,
             })
         };
         let tables = self.tables.iter().map(table).collect::<Result<Vec<_>, SqlError>>()?;
@@ -345,4 +356,32 @@ impl Operator for LockOp {
             Ok(Some(rows))
         })
     }
+}
+
+/// Returns the lock and the wait of a locking clause.
+///
+/// # Errors
+///
+/// 25006 in a read-only transaction, unless the table is temporary.
+fn lock_mode(
+    lock: RowLock,
+    table: &TableDescriptor,
+    run: &PlanState,
+) -> Result<(RowLockMode, LockWait), SqlError> {
+    let mode = match lock.strength {
+        LockStrength::KeyShare => LockMode::KeyShared,
+        LockStrength::Share => LockMode::Shared,
+        LockStrength::NoKeyUpdate => LockMode::NoKeyExclusive,
+        LockStrength::Update => LockMode::Exclusive,
+    };
+    if run.context.open.read_only.get() || run.context.open.txn.is_stale() {
+        run.context
+            .open
+            .check_writable_in(&table.schema, &format!("SELECT {}", lock.strength.clause()))?;
+    }
+    let wait = match lock.wait {
+        WaitClause::Wait => run.context.facts.wait,
+        WaitClause::NoWait | WaitClause::SkipLocked => LockWait::No,
+    };
+    Ok((RowLockMode { mode, only_reads: true }, wait))
 }

@@ -186,11 +186,11 @@ impl<'a> Merge<'a> {
                 {
                     let is_free = self.locker.try_next(wanted(), run).await;
                     if !matches!(is_free, Ok(true)) {
-                        Box::pin(mode.check(&self.access, (old, &first.wide), run)).await?;
+                        Box::pin(mode.check(&self.access, old, &first.wide, run)).await?;
                     }
                     is_free?;
                 }
-                state = self.locker.next(wanted(), (run.context.facts.wait, false), run).await?;
+                state = self.locker.next(wanted(), run.context.facts.wait, false, run).await?;
             }
             let Some(first) = all.pop_front() else { break };
             let rows = match state {

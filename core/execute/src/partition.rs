@@ -1,62 +1,23 @@
 //! Finds the partition of a row: by its values if it is new, and by the table id in its key if it is stored.
 
+pub(crate) mod parts;
+
+pub use parts::access_in;
+pub(crate) use parts::{changed_in_use, holder, stores};
+
 use crate::constraints;
 use shardforge_base::auth::privilege::Rights;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
-use shardforge_base::key::Key;
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::partition::Partitioning;
-use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::detail::shortened;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Datum;
 use std::borrow::Cow;
 use std::rc::Rc;
-
-/// Returns the codec of a table. The catalog keeps it.
-pub fn access_in(catalog: &Catalog, table: &Rc<TableDescriptor>) -> Rc<TableAccess> {
-    let mut all = catalog.compiled.borrow_mut();
-    let key = (0, table.oid);
-    let known =
-        all.get(&key).and_then(|compiled| Rc::clone(compiled).downcast::<TableAccess>().ok());
-    known.filter(|cached_access| Rc::ptr_eq(&cached_access.descriptor, table)).unwrap_or_else(
-        || {
-            let access = Rc::new(TableAccess::new(Rc::clone(table)));
-            all.insert(key, access.clone());
-            access
-        },
-    )
-}
-
-/// Returns the codec of the table that stores the row with a key. That is `access` itself, unless it has partitions.
-#[inline]
-pub(crate) fn holder(
-    access: &Rc<TableAccess>,
-    key: &Key,
-    context: &ExecContext,
-) -> Result<Rc<TableAccess>, SqlError> {
-    if !access.descriptor.has_parts() {
-        return Ok(Rc::clone(access));
-    }
-    let catalog = context.catalog()?;
-    let found = catalog.partition_tree(&access.descriptor).find(|partition| stores(partition, key));
-    found.map(|partition| access_in(&catalog, partition)).ok_or_else(changed_in_use)
-}
-
-/// Whether a key belongs to this table. Each key begins with the id of its table.
-pub(crate) fn stores(table: &TableDescriptor, key: &Key) -> bool {
-    key.0.starts_with(&table.id.0.to_be_bytes())
-}
-
-pub(crate) fn changed_in_use() -> SqlError {
-    SqlError::new(
-        sqlstate::OBJECT_IN_USE,
-        "a partition has changed while a query of this session used it",
-    )
-}
 
 /// Returns the codec of the table that must store a row. Fails with 23514 if there is none.
 pub(crate) async fn destination(

@@ -1,15 +1,10 @@
 //! Identifies rows that were read, so that they can be locked and changed.
 
-use crate::run::PlanState;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{Found, LockWait, RowLockMode};
-use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
-use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::plan::RowLock;
+use shardforge_kv::txn::types::Found;
 use shardforge_value::codec::RowStamp;
 use shardforge_value::datum::Datum;
 
@@ -51,34 +46,6 @@ pub(crate) fn named_row(id: &Datum) -> Option<OldRow> {
         .filter(|timestamp| *timestamp != Timestamp::ZERO);
     let stamp = RowStamp(u32::from_be_bytes(*stamp));
     Some(OldRow { key: key.to_vec().into(), version, stamp, values: Vec::new() })
-}
-
-/// Returns the lock and the wait of a locking clause.
-///
-/// # Errors
-///
-/// 25006 in a read-only transaction, unless the table is temporary.
-pub(crate) fn lock_mode(
-    lock: RowLock,
-    table: &TableDescriptor,
-    run: &PlanState,
-) -> Result<(RowLockMode, LockWait), SqlError> {
-    let mode = match lock.strength {
-        LockStrength::KeyShare => LockMode::KeyShared,
-        LockStrength::Share => LockMode::Shared,
-        LockStrength::NoKeyUpdate => LockMode::NoKeyExclusive,
-        LockStrength::Update => LockMode::Exclusive,
-    };
-    if run.context.open.read_only.get() || run.context.open.txn.is_stale() {
-        run.context
-            .open
-            .check_writable_in(&table.schema, &format!("SELECT {}", lock.strength.clause()))?;
-    }
-    let wait = match lock.wait {
-        WaitClause::Wait => run.context.facts.wait,
-        WaitClause::NoWait | WaitClause::SkipLocked => LockWait::No,
-    };
-    Ok((RowLockMode { mode, only_reads: true }, wait))
 }
 
 /// Returns the error for rows that other transactions changed before each attempt to lock them.

@@ -95,7 +95,8 @@ impl RowLocker {
     pub(crate) async fn next<'a>(
         &mut self,
         rows: impl Iterator<Item = WantedRow<'a>>,
-        (wait, skips): (LockWait, bool),
+        wait: LockWait,
+        skips: bool,
         run: &PlanState,
     ) -> Result<RowState, SqlError> {
         if self.known.is_empty() {
@@ -130,7 +131,7 @@ impl RowLocker {
         rows: impl Iterator<Item = WantedRow<'a>>,
         run: &PlanState,
     ) -> Result<bool, SqlError> {
-        let state = self.next(rows, (LockWait::No, true), run).await?;
+        let state = self.next(rows, LockWait::No, true, run).await?;
         let is_same = matches!(state, RowState::Same);
         self.known.push_front(state);
         self.known.pop_back_if(|last| matches!(last, RowState::Busy));
@@ -177,9 +178,8 @@ impl RowLocker {
         let mut locker = Self::default();
         let mut is_same = true;
         for at in 0..rows.len() {
-            let state = locker
-                .next(rows[at..].iter().cloned(), (run.context.facts.wait, false), run)
-                .await?;
+            let state =
+                locker.next(rows[at..].iter().cloned(), run.context.facts.wait, false, run).await?;
             is_same &= matches!(state, RowState::Same);
         }
         Ok(is_same)
@@ -233,7 +233,9 @@ pub(crate) async fn followed(
                 return Err(error.with(|fields| fields.is_raised = true));
             }
             LockOutcome::Moved(key, at) => {
-                let lock = row.key_lock(key, open.txn.row_target(row.lock), run)?;
+                let only_reads = row.lock.only_reads;
+                let target = LockTarget::Row { only_reads, is_fixed, reports_exclusive: false };
+                let lock = row.key_lock(key, target, run)?;
                 let scope = LockScope { command: run.command, since: Some(at), wait };
                 let outcomes = open.txn.lock_in_order(&[lock], scope).await;
                 let failed = |failure| lock_failure(failure, wait, &row.access.descriptor.name);
@@ -319,7 +321,8 @@ impl<'a> ChangeMode<'a> {
     pub(crate) async fn check(
         &self,
         access: &Rc<TableAccess>,
-        (old, wide): (&OldRow, &[Datum]),
+        old: &OldRow,
+        wide: &[Datum],
         run: &PlanState,
     ) -> Result<(), SqlError> {
         let context = &run.context;

@@ -162,7 +162,7 @@ fn table_locks_exclude_statements_and_each_other() {
         ("access share", "rw"),
         ("row share", "rw"),
         ("row exclusive", "rw"),
-        ("share update exclusive", "r"),
+        ("share update exclusive", "rw"),
         ("share", "r"),
         ("share row exclusive", "r"),
         ("exclusive", "r"),

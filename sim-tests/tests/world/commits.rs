@@ -181,7 +181,8 @@ fn a_commit_succeeds_after_the_abort_of_its_first_attempt_is_lost() {
     let loss = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
     // Longer than `request_timeout`.
     inject(&mut world, Fault::Part(PartFault::Messages(loss), Duration::from_secs(12)));
-    writer.run(&mut world, "BEGIN ISOLATION LEVEL REPEATABLE READ");
+    // Only this level commits with its old timestamp.
+    writer.run(&mut world, "BEGIN ISOLATION LEVEL SERIALIZABLE");
     writer.run(&mut world, "INSERT INTO t SELECT generate_series(1, 60)");
     // The read pushes one part. The others are prepared.
     reader.run(&mut world, "SELECT id FROM t WHERE id = 1");

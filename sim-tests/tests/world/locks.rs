@@ -31,6 +31,15 @@ fn lose_locks(world: &mut World) {
     world.run_for(3 * SECOND);
 }
 
+/// Runs a schema change while the node of the sessions is silent. Otherwise that node would report its table locks.
+fn change_unnoticed(world: &mut World, change: &str) {
+    lose_locks(world);
+    let other = Puppet::at(world, 2);
+    inject(world, Fault::Pause(n(3), 8 * SECOND));
+    other.run(world, change);
+    world.run_for(9 * SECOND);
+}
+
 #[test]
 fn an_update_of_a_row_that_changed_under_a_lost_lock_is_a_conflict() {
     for (lock, expected) in [("UPDATE", "40001"), ("SHARE", "40001"), ("KEY SHARE", "")] {
@@ -67,8 +76,7 @@ fn a_change_of_the_catalog_under_a_lost_lock_is_not_overwritten() {
     let world = &mut world;
     holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED");
     holder.run(world, "ALTER TABLE t ADD a int");
-    lose_locks(world);
-    other.run(world, "ALTER TABLE t ADD b int");
+    change_unnoticed(world, "ALTER TABLE t ADD b int");
     assert_eq!(holder.ask(world, "ALTER TABLE t ADD c int; COMMIT"), "40001");
     assert_eq!(other.ask(world, "SELECT count(b) FROM t"), "0");
 }
@@ -90,11 +98,10 @@ fn a_definition_that_changed_under_a_lost_table_lock_is_a_conflict() {
         ),
         ("UPDATE t SET n = 1", "SELECT m FROM t", "42703"),
     ] {
-        let (mut world, [holder, other]) = sessions();
+        let (mut world, [holder, _]) = sessions();
         let world = &mut world;
         holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t");
-        lose_locks(world);
-        other.run(world, change);
+        change_unnoticed(world, change);
         assert_eq!(holder.ask(world, next), expected, "{next}");
     }
 }
@@ -179,6 +186,23 @@ fn a_commit_in_several_shards_that_finds_a_lost_lock_taken_is_a_conflict() {
 
 #[test]
 fn a_single_statement_does_not_commit_under_a_later_table_lock() {
+    let (mut world, [holder, _]) = sessions();
+    let world = &mut world;
+    let writer = Puppet::at(world, 2);
+    writer.run(world, "SET default_transaction_isolation = 'read committed'");
+    writer.send(world, "INSERT INTO t VALUES (2, 2, length(pg_sleep(1)::text))");
+    assert!(writer.waits(world));
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t IN SHARE MODE");
+    let count = holder.ask(world, "SELECT count(*) FROM t");
+    world.run_for(2 * SECOND);
+    assert_eq!((count.as_str(), writer.waits(world)), ("1", true));
+    assert_eq!(holder.ask(world, "SELECT count(*) FROM t"), "1");
+    holder.run(world, "COMMIT");
+    assert_eq!(writer.answer(world), "");
+}
+
+#[test]
+fn a_table_lock_waits_for_a_single_statement_that_waits_for_a_row() {
     let (mut world, [holder, blocker]) = sessions();
     let world = &mut world;
     let writer = Puppet::at(world, 2);
@@ -186,13 +210,11 @@ fn a_single_statement_does_not_commit_under_a_later_table_lock() {
     assert_eq!(blocker.ask(world, "BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE"), "0");
     writer.send(world, "UPDATE t SET n = 1 WHERE id = 1");
     assert!(writer.waits(world));
-    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t IN SHARE MODE");
-    assert_eq!(holder.ask(world, "SELECT n FROM t"), "0");
+    holder.send(world, "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t IN SHARE MODE");
+    assert!(holder.waits(world));
     blocker.run(world, "COMMIT");
-    assert!(writer.waits(world));
-    assert_eq!(holder.ask(world, "SELECT n FROM t"), "0");
-    holder.run(world, "COMMIT");
-    assert_eq!(writer.answer(world), "");
+    assert_eq!([writer.answer(world), holder.answer(world)], ["", ""]);
+    assert_eq!(holder.ask(world, "SELECT n FROM t"), "1");
 }
 
 /// Each answer is that of PostgreSQL 15, except for the type, whose DROP succeeds there.

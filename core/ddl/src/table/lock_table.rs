@@ -9,7 +9,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::TableId;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
-use shardforge_parser::ast::{LockTables, LockTarget, ObjectName, TableLockMode};
+use shardforge_parser::ast::{LockTables, LockedRelation, ObjectName, TableLockMode};
 use shardforge_pg_catalog as pg_catalog;
 use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -17,7 +17,7 @@ use shardforge_sql::context::execution::ExecContext;
 
 /// Locks tables until the end of the transaction.
 pub(crate) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Result<(), SqlError> {
-    for LockTarget { name, only } in &lock.tables {
+    for LockedRelation { name, only } in &lock.tables {
         lock_one(name, *only, lock, context).await.map_err(|error| {
             if !lock.nowait || error.state != sqlstate::LOCK_NOT_AVAILABLE {
                 return error;

@@ -138,6 +138,8 @@ knobs! {
     lock_keep: Duration = 5_000, 100..=5_000, rounds 10;
     /// Ended transactions that are kept, to refuse their late requests. Also the limit of `victims`.
     lock_ended_max: usize = 4_096, 1..=64;
+    /// Requests for a row that may pass a conflicting waiter. Later ones wait behind it.
+    lock_passes_max: u32 = 16, 0..=4;
     /// Versions of one key that are searched for the end of a row. After more changes, its lock fails with 40001.
     identity_versions_max: usize = 16_384, 8..=64;
     /// How far the replicated limit is ahead of the clock, in milliseconds.

@@ -38,7 +38,7 @@ const EXCLUSIVE: u8 = 8;
 
 /// How a version relates to the previous row of its key.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub enum Succession {
+pub enum RowSuccession {
     /// It is a version of that row, or its tombstone.
     #[default]
     Same,
@@ -72,18 +72,18 @@ pub struct VersionValue {
 
 /// Encodes a version. The row of a tombstone is ignored.
 pub fn encode(header: VersionHeader, row: &[u8]) -> Bytes {
-    encode_after(&Succession::Same, header, row)
+    encode_after(&RowSuccession::Same, header, row)
 }
 
 /// As [`encode`], for a version that may end the previous row of its key.
-pub fn encode_after(succession: &Succession, header: VersionHeader, row: &[u8]) -> Bytes {
+pub fn encode_after(succession: &RowSuccession, header: VersionHeader, row: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(row.len() + HEADER_BYTES_MAX);
     put_header(&mut out, header);
     match succession {
-        Succession::Same => {}
-        Succession::Exclusive => out[0] |= EXCLUSIVE,
-        Succession::Replaced => out[0] |= REPLACES,
-        Succession::Moved(key) => {
+        RowSuccession::Same => {}
+        RowSuccession::Exclusive => out[0] |= EXCLUSIVE,
+        RowSuccession::Replaced => out[0] |= REPLACES,
+        RowSuccession::Moved(key) => {
             out[0] |= MOVED;
             put_blob(&mut out, &key.0);
         }
@@ -126,6 +126,7 @@ pub fn decode_owned(mut value: Bytes) -> Result<VersionValue, CodecError> {
 /// # Errors
 ///
 /// As [`decode`].
+#[inline]
 pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let mut reader = Reader::new(value);
     let flags = reader.u8()?;
@@ -135,14 +136,19 @@ pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let schema = u32::try_from(reader.varint()?)
         .map_err(|_| CodecError::Malformed("schema version over 32 bits"))?;
     let hash = reader.u16()?;
-    if flags & MOVED != 0 {
-        reader.blob(limit::KEY_BYTES_MAX)?;
-    }
+    let row = if flags & MOVED == 0 { reader.rest() } else { after_successor(reader.rest())? };
     let tombstone = flags & TOMBSTONE != 0;
-    if tombstone && !reader.is_empty() {
+    if tombstone && !row.is_empty() {
         return Err(CodecError::Malformed("tombstone contains a row"));
     }
-    Ok((VersionHeader { tombstone, schema, hash }, reader.rest()))
+    Ok((VersionHeader { tombstone, schema, hash }, row))
+}
+
+#[cold]
+fn after_successor(bytes: &[u8]) -> Result<&[u8], CodecError> {
+    let mut reader = Reader::new(bytes);
+    reader.blob(limit::KEY_BYTES_MAX)?;
+    Ok(reader.rest())
 }
 
 /// Whether an encoded version is a tombstone. Faster than [`decode`].
@@ -150,12 +156,12 @@ pub fn is_tombstone(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & TOMBSTONE != 0)
 }
 
-/// Whether an encoded version has [`Succession::Exclusive`].
+/// Whether an encoded version has [`RowSuccession::Exclusive`].
 pub fn is_exclusive(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & EXCLUSIVE != 0)
 }
 
-/// Whether an encoded version has [`Succession::Replaced`] or [`Succession::Moved`].
+/// Whether an encoded version has [`RowSuccession::Replaced`] or [`RowSuccession::Moved`].
 pub fn changes_identity(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & (MOVED | REPLACES) != 0)
 }
@@ -234,7 +240,7 @@ mod tests {
         let gone = VersionHeader { tombstone: true, schema: 1, hash: 2 };
         assert_eq!(encode(gone, b"ignored").as_ref(), b"\x01\x01\x00\x02");
         let key = Key::from(b"to".to_vec());
-        let moved = encode_after(&Succession::Moved(Box::new(key.clone())), header, b"row");
+        let moved = encode_after(&RowSuccession::Moved(Box::new(key.clone())), header, b"row");
         assert_eq!(moved.as_ref(), b"\x02\xac\x02\xab\xcd\x02torow");
         assert_eq!((successor(&moved), split(&moved).unwrap().1), (Some(key), &b"row"[..]));
     }

@@ -1,13 +1,13 @@
 //! Follows the row that a snapshot shows through the later versions of its key.
 //!
-//! A row ends with a tombstone, or with a version whose [`Succession`](version::Succession) is `Replaced` or `Moved`. Later
+//! A row ends with a tombstone, or with a version whose [`RowSuccession`](version::RowSuccession) is `Replaced` or `Moved`. Later
 //! versions of the key belong to other rows. See `docs/decisions/1300-row-identity.md`.
 
 use std::cell::Cell;
 
 use super::error::ReplicaError;
 use super::replica::Replica;
-use super::request::{GetBody, LockAnswer, LockMode};
+use super::request::{LockAnswer, LockBody, LockTarget};
 use super::spill::table_of;
 use crate::knob;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
@@ -37,16 +37,22 @@ impl Replica {
     pub(super) async fn end_of_row(
         &self,
         term: u64,
-        body: &GetBody,
+        lock: &LockBody,
         key: &Key,
         newest: &Version,
     ) -> Result<Option<LockAnswer>, ReplicaError> {
+        let body = &lock.read;
+        let reports_exclusive =
+            matches!(lock.target, LockTarget::Row { reports_exclusive: true, .. });
         let last_change = self.ports.machine.identity_changes.last(key).get();
         let may_hide_end = body.at < last_change.max(self.leader.borrow().began)
-            || body.lock == LockMode::KeyShared
+            || reports_exclusive
             || self.is_spilled(key, body.at);
-        let ending = |version: &Version| self.ending(key, version, body.lock);
-        let mut end = ending(newest);
+        let exclusive = |version: &Version| {
+            let is_move = reports_exclusive && version::is_exclusive(&version.value);
+            is_move.then(|| self.ended(version, Some(key.clone())))
+        };
+        let mut end = self.ending(newest).or_else(|| exclusive(newest));
         if !may_hide_end {
             return Ok(end);
         }
@@ -63,24 +69,23 @@ impl Replica {
                 Some(BatchState::Aborted | BatchState::Pending(_)) => {}
                 Some(BatchState::Committed(at)) if at <= body.at => return Ok(end),
                 None if older.timestamp <= body.at => return Ok(end),
-                Some(BatchState::Committed(_)) | None => end = ending(&older).or(end),
+                Some(BatchState::Committed(_)) | None => {
+                    end = self.ending(&older).or(end).or_else(|| exclusive(&older))
+                }
             }
             above = older.timestamp;
         }
         Ok(Some(LockAnswer::Outdated))
     }
 
-    /// Returns the answer to a lock if a committed version ends the previous row of its key. KEY SHARE passes other changes,
-    /// so for it an exclusive one counts as a move to the same key.
-    fn ending(&self, key: &Key, version: &Version, lock: LockMode) -> Option<LockAnswer> {
-        let successor = if is_tombstone(&version.value) || changes_identity(&version.value) {
-            version::successor(&version.value)
-        } else if lock == LockMode::KeyShared && version::is_exclusive(&version.value) {
-            Some(key.clone())
-        } else {
-            return None;
-        };
+    /// Returns the answer to a lock if a committed version ends the previous row of its key.
+    fn ending(&self, version: &Version) -> Option<LockAnswer> {
+        (is_tombstone(&version.value) || changes_identity(&version.value))
+            .then(|| self.ended(version, version::successor(&version.value)))
+    }
+
+    fn ended(&self, version: &Version, successor: Option<Key>) -> LockAnswer {
         let at = commit_timestamp(self.ports.machine.spills().states(), version.timestamp);
-        Some(LockAnswer::Ended { at, successor })
+        LockAnswer::Ended { at, successor }
     }
 }

@@ -91,6 +91,8 @@ struct Waiter {
 struct Entry {
     holders: SmallVec<[Holder; 1]>,
     waiters: VecDeque<Waiter>,
+    /// The requests that have passed a conflicting waiter since a waiter last got the lock.
+    passes: u32,
 }
 
 /// The keys that a transaction has locked, and when its coordinator last reported it or requested a lock.
@@ -240,10 +242,11 @@ impl LockTable {
             return Ok(Acquired::Granted(token));
         }
         // A holder that requests a stronger mode goes before the waiters, because they wait for this holder.
-        // As in PostgreSQL, so does each request for a row that the holders admit.
-        let free =
-            held.is_some() || mode.is_compatible(entry.strongest_waiter()) || is_of_user_table(key);
-        if free && entry.admits(txn.id, mode) {
+        // As in PostgreSQL, so does a request for a row that the holders admit. Their number is limited, so no waiter starves.
+        let is_next = held.is_some() || mode.is_compatible(entry.strongest_waiter());
+        let may_pass = || is_of_user_table(key) && entry.passes < knob::lock_passes_max();
+        if (is_next || may_pass()) && entry.admits(txn.id, mode) {
+            entry.passes += u32::from(!is_next);
             let has_waited = self.leave_queue(txn.id).is_some();
             let token = self.grant(txn.id, key, mode);
             if has_waited {
@@ -377,6 +380,7 @@ impl LockTable {
             && let Some(at) = entry.first_free_waiter()
             && let Some(waiter) = entry.waiters.remove(at)
         {
+            entry.passes = 0;
             self.waiting.remove(&waiter.txn.id);
             let token = match waiter.mode {
                 LockMode::AfterWriters => LockToken::default(),

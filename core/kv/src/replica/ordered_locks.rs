@@ -222,7 +222,7 @@ impl Replica {
         newest: &Version,
     ) -> Result<Option<LockAnswer>, ReplicaError> {
         let is_fixed = matches!(body.target, LockTarget::Row { is_fixed: true, .. });
-        let end = self.end_of_row(term, &body.read, key, newest).await?;
+        let end = self.end_of_row(term, body, key, newest).await?;
         Ok(end.or(is_fixed.then_some(LockAnswer::Outdated)))
     }
 
@@ -324,10 +324,7 @@ impl Replica {
         body: &GetBody,
     ) -> Result<(), ReplicaError> {
         let target = ReadTarget::Keys(&body.keys);
-        if body.lock == LockMode::KeyShared
-            && body.wait != Wait::No
-            && self.is_reserved(target, body.at, body.txn.id)
-        {
+        if body.lock == LockMode::KeyShared && self.is_reserved(target, body.at, body.txn.id) {
             Box::pin(self.await_reservations(term, target, body.at, body.txn.id)).await?;
         }
         Ok(())

@@ -274,8 +274,9 @@ impl Replica {
         if wait == Wait::No {
             // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
+        } else {
+            self.await_reserved_keys(term, body).await?;
         }
-        self.await_reserved_keys(term, body).await?;
         loop {
             let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
             let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
@@ -423,7 +424,7 @@ impl Replica {
         let keys = Vec::from_iter(rows.iter().map(|(key, _)| key.clone()));
         let held = keys.iter().map(|key| self.leader.borrow().locks.mode_of(txn.id, key)).collect();
         let read = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
-        let target = LockTarget::Row { only_reads, is_fixed: true };
+        let target = LockTarget::Row { only_reads, is_fixed: true, reports_exclusive: false };
         let answers = match self.lock_in_order(term, &LockBody { read, target, held }).await {
             Err(ReplicaError::LockTimeout) => Vec::new(),
             answers => answers?,

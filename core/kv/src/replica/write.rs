@@ -29,7 +29,7 @@ use super::spill::Marker;
 use crate::knob;
 use crate::mvcc::load;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
-use crate::mvcc::version::{self, Succession, VersionHeader};
+use crate::mvcc::version::{self, RowSuccession, VersionHeader};
 use crate::step::event::Event;
 use crate::storage::port::Family;
 use crate::storage::provisional::{BatchReader, OWN_VERSION};
@@ -43,7 +43,7 @@ use shardforge_base::timestamp::Timestamp;
 fn version_write(write: &ShardWrite, has_versions: bool) -> VersionWrite {
     let ShardWrite { index_ref, hash, ref key, ref row, ref succession, .. } = *write;
     let header = VersionHeader { tombstone: row.is_none(), schema: index_ref.version, hash };
-    let succession = if has_versions { succession } else { &Succession::Same };
+    let succession = if has_versions { succession } else { &RowSuccession::Same };
     let value = version::encode_after(succession, header, row.as_deref().unwrap_or_default());
     VersionWrite { index: index_ref.index != IndexId(0), key: key.clone(), value }
 }
@@ -248,10 +248,11 @@ impl Replica {
                 let others = body.writes.iter().filter(|write| !is_locked(write));
                 others.map(|write| write.key.clone()).collect()
             };
-            if !keys.is_empty() {
-                // The holder of a lock may be one of the readers that wait.
-                self.leader.borrow_mut().tscache.reservations.release(body.txn.id);
+            if keys.is_empty() {
+                return Ok(());
             }
+            // The holder of a lock may be one of the readers that wait.
+            self.leader.borrow_mut().tscache.reservations.release(body.txn.id);
             // The request must not leave the locks of the keys before the busy one.
             if body.wait == Wait::No {
                 return Err(ReplicaError::LockTimeout);

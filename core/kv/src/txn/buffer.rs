@@ -15,7 +15,7 @@ use super::command::Commands;
 use super::error::TxnError;
 use super::types::{CommandNumber, Found, RowWrite, WriteKind};
 use crate::knob;
-use crate::mvcc::version::Succession;
+use crate::mvcc::version::RowSuccession;
 use crate::replica::request::{Expect, ShardWrite};
 use crate::replica::spill::MARKERS;
 use crate::shard::map::ShardMap;
@@ -109,8 +109,14 @@ impl Share {
     pub(super) fn of_marker(shard: ShardId, key: Key) -> Self {
         let index_ref = MARKERS;
         let expect = Expect::Any;
-        let write =
-            ShardWrite { index_ref, hash: 0, key, row: None, succession: Succession::Same, expect };
+        let write = ShardWrite {
+            index_ref,
+            hash: 0,
+            key,
+            row: None,
+            succession: RowSuccession::Same,
+            expect,
+        };
         Self { shard, writes: vec![write], tags: vec![0] }
     }
 
@@ -325,12 +331,12 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
         let Buffered { index_ref, hash, expect, tag, .. } = *write;
         let row = write.row.clone();
         let succession = match successors.get(key) {
-            Some(to) => Succession::Moved(Box::new(Key::clone(to))),
-            None if write.has_left => Succession::Moved(Box::default()),
-            None if index_ref.index != IndexId(0) => Succession::Same,
-            None if write.origin != Origin::Stored => Succession::Replaced,
-            None if write.is_exclusive && row.is_some() => Succession::Exclusive,
-            None => Succession::Same,
+            Some(to) => RowSuccession::Moved(Box::new(Key::clone(to))),
+            None if write.has_left => RowSuccession::Moved(Box::default()),
+            None if index_ref.index != IndexId(0) => RowSuccession::Same,
+            None if write.origin != Origin::Stored => RowSuccession::Replaced,
+            None if write.is_exclusive && row.is_some() => RowSuccession::Exclusive,
+            None => RowSuccession::Same,
         };
         let shard = map.route_row(index_ref, hash);
         let last = match open.iter().position(|(other, ..)| *other == shard) {

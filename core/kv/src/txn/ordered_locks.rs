@@ -120,7 +120,7 @@ impl Transaction {
     ) -> Result<Vec<LockOutcome>, TxnError> {
         let point = self.read_point(scope.command).await?;
         let point = ReadPoint { at: scope.since.unwrap_or(point.at), ..point };
-        let (own, groups) = self.group_locks(locks, scope.command);
+        let (own_outcomes, groups) = self.group_locks(locks, scope.command);
         let may_wait = groups.len() == 1 && groups[0].places[0] == 0;
         let wait = if may_wait { scope.wait } else { LockWait::No };
         let asked = groups.iter().map(|group| self.ask_group(locks, group, point, wait));
@@ -141,13 +141,15 @@ impl Transaction {
         let mut outcomes = Vec::with_capacity(locks.len());
         let mut surplus = Surplus::new();
         let mut is_open = true;
-        for ((lock, own), answer) in locks.iter().zip(own).zip(answers) {
-            match (own, answer) {
-                (Some(own), None) if is_open && !self.needs_upgrade(lock) => outcomes.push(own),
-                (own, Some((shard, answer))) if is_open => {
+        for ((lock, own_outcome), answer) in locks.iter().zip(own_outcomes).zip(answers) {
+            match (own_outcome, answer) {
+                (Some(own_outcome), None) if is_open && !self.needs_upgrade(lock) => {
+                    outcomes.push(own_outcome)
+                }
+                (own_outcome, Some((shard, answer))) if is_open => {
                     is_open = !answer.is_last();
                     let outcome = self.note_answer(shard, lock, answer)?;
-                    outcomes.push(own.unwrap_or(outcome));
+                    outcomes.push(own_outcome.unwrap_or(outcome));
                 }
                 (_, Some((shard, LockAnswer::Locked(_, token)))) => {
                     let kept = (lock.key.clone(), self.held_mode(&lock.key), token);
@@ -171,8 +173,8 @@ impl Transaction {
         let state = self.state.borrow();
         let map = self.source.router.cache().map();
         let mut groups: Vec<Group> = Vec::new();
-        let own = locks.iter().enumerate().map(|(at, lock)| {
-            let own = state.buffer.as_of(&lock.key, command).map(|write| {
+        let own_outcomes = locks.iter().enumerate().map(|(at, lock)| {
+            let own_outcome = state.buffer.as_of(&lock.key, command).map(|write| {
                 let found = write.row.clone().map(|row| Found {
                     key: lock.key.clone(),
                     row,
@@ -185,8 +187,8 @@ impl Transaction {
                     _ => LockOutcome::Locked(found),
                 }
             });
-            if own.is_some() && !self.needs_upgrade(lock) {
-                return own;
+            if own_outcome.is_some() && !self.needs_upgrade(lock) {
+                return own_outcome;
             }
             let shard = map.route_row(lock.index_ref, lock.hash);
             let fits = |group: &&mut Group| {
@@ -198,9 +200,9 @@ impl Transaction {
                 Some(group) => group.places.push(at),
                 None => groups.push(Group { shard, places: vec![at] }),
             }
-            own
+            own_outcome
         });
-        (own.collect(), groups)
+        (own_outcomes.collect(), groups)
     }
 
     /// Whether a key that the transaction has written needs a stronger lock than that write has taken.
@@ -340,9 +342,9 @@ impl Transaction {
 
     /// Returns the target for a row of the snapshot. At REPEATABLE READ only KEY SHARE accepts a later version.
     pub fn row_target(&self, lock: RowLockMode) -> LockTarget {
-        let is_fixed =
-            self.options.isolation == Isolation::RepeatableRead && lock.mode != LockMode::KeyShared;
-        LockTarget::Row { only_reads: lock.only_reads, is_fixed }
+        let reports_exclusive = lock.mode == LockMode::KeyShared;
+        let is_fixed = self.options.isolation == Isolation::RepeatableRead && !reports_exclusive;
+        LockTarget::Row { only_reads: lock.only_reads, is_fixed, reports_exclusive }
     }
 
     /// Returns the target of [`Self::lock_one`]. SERIALIZABLE takes the row that the key has now.
@@ -362,10 +364,11 @@ impl Transaction {
     pub async fn lock_one(
         &self,
         index_ref: IndexRef,
-        (key, hash): RoutedKey,
+        routed_key: RoutedKey,
         mode: RowLockMode,
         scope: LockScope,
     ) -> Result<LockOutcome, TxnError> {
+        let (key, hash) = routed_key;
         let lock =
             KeyLock { index_ref, key, hash, mode: mode.mode, target: self.first_target(mode) };
         let outcome = match self.try_lock_one(&lock, scope.command) {
@@ -414,12 +417,8 @@ impl Transaction {
     }
 
     /// Adds a key to the read set.
-    pub(super) fn note_key(
-        &self,
-        index_ref: IndexRef,
-        (key, hash): RoutedKey,
-        valid_to: Timestamp,
-    ) {
+    pub(super) fn note_key(&self, index_ref: IndexRef, routed_key: RoutedKey, valid_to: Timestamp) {
+        let (key, hash) = routed_key;
         if !self.options.read_only {
             let shard = self.source.router.cache().map().route_row(index_ref, hash);
             self.state.borrow_mut().reads.note(shard, index_ref, Span::point(key), valid_to);
@@ -441,7 +440,11 @@ impl Transaction {
     ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut rows = Vec::with_capacity(keys.len());
         if lock.mode != LockMode::None && !self.state.borrow().hides(index_ref, command) {
-            let target = LockTarget::Row { only_reads: lock.only_reads, is_fixed: true };
+            let target = LockTarget::Row {
+                only_reads: lock.only_reads,
+                is_fixed: true,
+                reports_exclusive: false,
+            };
             let wanted = |(key, hash): &RoutedKey| KeyLock {
                 index_ref,
                 key: key.clone(),

@@ -7,7 +7,7 @@ pub use shardforge_base::table_lock::TableLockMode;
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LockTables {
     /// The tables.
-    pub tables: Vec<LockTarget>,
+    pub tables: Vec<LockedRelation>,
     /// The mode.
     pub mode: TableLockMode,
     /// `NOWAIT`
@@ -16,7 +16,7 @@ pub struct LockTables {
 
 /// One table of a LOCK statement.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct LockTarget {
+pub struct LockedRelation {
     /// Its name.
     pub name: ObjectName,
     /// `ONLY`

@@ -41,7 +41,7 @@ pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind,
 pub use form::{DocumentColumn, DocumentTable, FormCall, FormClauses, FormKind, JsonBehavior};
 pub use linguistic::{LinguisticAction, LinguisticOption, LinguisticStatement, MappingChange};
 
-pub use lock::{LockTables, LockTarget, TableLockMode};
+pub use lock::{LockTables, LockedRelation, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 pub use naming::column_name;

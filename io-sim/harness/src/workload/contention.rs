@@ -11,7 +11,7 @@ pub const QUEUE_AUDIT: &str = "SELECT 'job', id, sum(n) FROM (SELECT id, 1 AS n 
     UNION ALL SELECT id, -1 FROM waiting_jobs UNION ALL SELECT id, -1 FROM done_jobs) j GROUP BY id HAVING sum(n) <> 0";
 /// The amounts of the tills have the sum zero.
 pub const TILLS_AUDIT: &str = "SELECT 'tills', sum(amount) FROM tills HAVING sum(amount) <> 0";
-/// The stays with one value of `room` do not overlap, and all badges differ.
+/// The stays with one number do not overlap, and all badges differ.
 pub const STAYS_AUDIT: &str = "SELECT 'stays', a.*, b.* FROM stays a, stays b \
     WHERE a.id < b.id AND (a.room = b.room AND a.nights && b.nights OR a.badge = b.badge)";
 

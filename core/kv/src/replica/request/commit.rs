@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{LockToken, TxnRef, Wait};
-use crate::mvcc::version::Succession;
+use crate::mvcc::version::RowSuccession;
 use crate::storage::packed::PackedPairs;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::key::{Key, Span};
@@ -34,7 +34,7 @@ pub struct ShardWrite {
     /// The new row; `None` deletes it.
     pub row: Option<Bytes>,
     /// What has become of the stored row.
-    pub succession: Succession,
+    pub succession: RowSuccession,
     /// The state that the key must have.
     pub expect: Expect,
 }

@@ -131,6 +131,8 @@ pub enum LockTarget {
         only_reads: bool,
         /// Whether a row with a later version stays unlocked, too.
         is_fixed: bool,
+        /// Whether a change under an exclusive lock counts as a move to the same key. For the first request of FOR KEY SHARE.
+        reports_exclusive: bool,
     },
 }
 

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use crate::ast::{LockTables, LockTarget, Statement, TableLockMode};
+use crate::ast::{LockTables, LockedRelation, Statement, TableLockMode};
 use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
@@ -26,7 +26,7 @@ pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         let only = cursor.eat("only");
         let name = cursor.object_name()?;
         cursor.eat_token(&Token::Mul);
-        Ok(LockTarget { name, only })
+        Ok(LockedRelation { name, only })
     })?;
     let mut mode = TableLockMode::AccessExclusive;
     if cursor.eat("in") {

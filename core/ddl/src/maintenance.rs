@@ -62,7 +62,7 @@ pub async fn call(
             let block = context
                 .open
                 .txn
-                .export(&restore::exported_places(&*context.catalog()?), &after)
+                .export(&restore::exported_places(&context.catalog()?.of_snapshot()), &after)
                 .await?;
             return Ok(if block.is_empty() { Datum::Null } else { Datum::Bytea(block.0.into()) });
         }
@@ -183,7 +183,7 @@ impl Entries {
 
 /// Decodes all rows of a table, computes their index entries, and compares them with the stored ones.
 async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, SqlError> {
-    let catalog = context.catalog()?;
+    let catalog = context.catalog()?.of_snapshot();
     let Some(table) =
         catalog.table_by_oid(oid).filter(|table| table.database == context.facts.database.oid)
     else {

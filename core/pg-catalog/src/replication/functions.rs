@@ -127,9 +127,14 @@ async fn clock_history(context: &ExecContext) -> Result<Datum, SqlError> {
 async fn export(after: Timestamp, last: &[u8], context: &ExecContext) -> Result<Datum, SqlError> {
     context.authorize_built_in("shardforge_export_changes")?;
     let services = &context.services;
-    let block =
-        history::export(&services.source, &context.open.txn, &*context.catalog()?, after, last)
-            .await?;
+    let block = history::export(
+        &services.source,
+        &context.open.txn,
+        &context.catalog()?.of_snapshot(),
+        after,
+        last,
+    )
+    .await?;
     if block.is_empty() {
         return Ok(Datum::Null);
     }

@@ -16,7 +16,7 @@ use super::coordinator::{duplicate, pushed_too_often};
 use super::error::TxnError;
 use super::references::Purpose;
 use super::transaction::{State, Transaction, covered, unexpected};
-use super::types::{RowWrite, WriteKind};
+use super::types::{LockWait, RowWrite, WriteKind};
 use super::window::WindowKind;
 use crate::knob;
 use crate::mvcc::load::LoadPacker;
@@ -169,7 +169,15 @@ impl Transaction {
             };
             RequestBody::Spill(SpillBody::Write { batch, kept })
         };
-        match self.ask_waiting(shard, LockMode::Exclusive, self.lock_wait.get(), body).await? {
+        let response = match self.ask_waiting(shard, LockMode::Exclusive, LockWait::No, &body).await
+        {
+            Err(TxnError::LockTimeout) => {
+                Box::pin(self.renew_locks(share)).await?;
+                self.ask_waiting(shard, LockMode::Exclusive, self.lock_wait.get(), &body).await
+            }
+            response => response,
+        };
+        match response? {
             ShardResponse::Commit(CommitOutcome::Done(_)) => {
                 // The shard has released the later locks of the written keys. The stored versions exclude other writers now.
                 let locks = &mut self.state.borrow_mut().locked;

@@ -152,7 +152,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Call this before a commit waits for locks. It must not wait for one that it has lost: the new holder may wait for a
+    /// Call this before a commit or a spill waits for locks. It must not wait for one that it has lost: the new holder may wait for a
     /// later lock of this transaction, and would get a deadlock although both lock their rows in one order.
     ///
     /// # Errors

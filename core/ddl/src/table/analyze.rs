@@ -169,7 +169,9 @@ async fn permitted(
             ));
         }
         named.insert(table.oid);
-        tables.extend(catalog.partition_tree(&table).cloned());
+        // The partitions come first. A wait for one of them then blocks no change of the others.
+        let partitions = catalog.partition_tree(&table).filter(|part| part.oid != table.oid);
+        tables.extend(partitions.chain([&table]).cloned());
     }
     if statement.tables.is_empty() && statement.analyze {
         tables.extend(catalog.tables(database.oid).cloned());

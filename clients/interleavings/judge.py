@@ -87,6 +87,19 @@ def hidden_row(mismatch, _postgres):
     return bool(is_upsert) and mismatch.symptom()[1] == "55000"
 
 
+def replaced_storage(mismatch, _postgres):
+    """The session is at REPEATABLE READ, and another one has truncated or rewritten a table since.
+
+    PostgreSQL then shows that table as empty. Its manual admits that this breaks the snapshot.
+    """
+    session = mismatch.session()
+    steps = [event.step for event in mismatch.expected]
+    starts = [step.sql for step in steps if step.session == session and step.sql.startswith("begin")]
+    rewrites = (step for step in steps if re.search(r"truncate | type bigint", step.sql))
+    is_fixed = bool(starts) and "repeatable read" in starts[-1]
+    return is_fixed and any(step.session != session for step in rewrites)
+
+
 def plan_or_row_order(mismatch, postgres):
     """PostgreSQL itself has another outcome up to this step in one of `layouts.ALTERNATIVES`.
 
@@ -105,7 +118,7 @@ def depends_on_layout(events, expected):
 
 
 # If a rule applies, the outcome is accepted and the rest of the case is not compared.
-RULES = (other_victim, race_of_waiters, hidden_row, plan_or_row_order)
+RULES = (other_victim, race_of_waiters, hidden_row, replaced_storage, plan_or_row_order)
 
 
 def accepting_rule(mismatch, postgres):

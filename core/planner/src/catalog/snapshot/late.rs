@@ -43,7 +43,7 @@ impl Catalog {
         old.zip(self.table_by_oid(oid)).is_some_and(|(old, new)| old.columns != new.columns)
     }
 
-    /// Returns the catalog that the system views show.
+    /// Returns the catalog of the snapshot, which the system views show and a backup contains.
     pub fn of_snapshot(self: Rc<Self>) -> Rc<Self> {
         self.snapshot.clone().unwrap_or(self)
     }
@@ -52,7 +52,7 @@ impl Catalog {
     pub fn with_late_indexes(self: Rc<Self>, earlier: &[&Rc<TableDescriptor>]) -> Self {
         let mut altered = self.altered.as_deref().cloned().unwrap_or_default();
         for old in earlier {
-            let new = self.table_by_oid(old.oid).filter(|new| new.id == old.id);
+            let new = self.table_by_oid(old.oid);
             altered.extend(
                 new.and_then(|new| for_old_rows(old, new))
                     .map(|table| (old.oid, Relation::Table(table))),
@@ -67,15 +67,18 @@ impl Catalog {
     }
 
     /// Returns a catalog with the definitions of [`Self::present`], for statements that read the rows of this one's snapshot.
-    pub fn adopt_present(self: Rc<Self>) -> Self {
+    /// With `keeps_storage`, a table that has other storage but the same columns keeps its old descriptor.
+    pub fn adopt_present(self: Rc<Self>, keeps_storage: bool) -> Self {
         let present = self.present();
         let mut altered = BTreeMap::new();
         for relation in self.relations.values() {
             if let Relation::Table(old) = relation
                 && let Some(new) = present.table_by_oid(old.oid)
-                && let Some(table) = for_old_rows(old, new)
             {
-                altered.insert(old.oid, Relation::Table(table));
+                let is_kept = old.id != new.id
+                    && (old.materialized.is_some() || keeps_storage && old.columns == new.columns);
+                let table = if is_kept { Some(Rc::clone(old)) } else { for_old_rows(old, new) };
+                altered.extend(table.map(|table| (old.oid, Relation::Table(table))));
             }
         }
         Self {
@@ -94,13 +97,12 @@ fn for_old_rows(
     old: &Rc<TableDescriptor>,
     new: &Rc<TableDescriptor>,
 ) -> Option<Rc<TableDescriptor>> {
-    if old.id != new.id {
-        // REFRESH keeps no earlier rows in the new storage.
-        return old.materialized.is_some().then(|| Rc::clone(old));
-    }
     let is_late =
         |id| !old.indexes.iter().any(|index| index.id == id && index.options.build.is_none());
-    if Rc::ptr_eq(old, new) || !new.indexes.iter().any(|index| is_late(index.id)) {
+    if old.id != new.id
+        || Rc::ptr_eq(old, new)
+        || !new.indexes.iter().any(|index| is_late(index.id))
+    {
         return None;
     }
     let mut table = TableDescriptor::clone(new);

@@ -138,7 +138,11 @@ impl OpenTransaction {
             }
         }
         let catalog = Rc::new(Rc::clone(catalog).of_snapshot().with_present(present, is_earlier));
-        Ok(if adopts { self.with_late_indexes(Rc::new(catalog.adopt_present())) } else { catalog })
+        if !adopts {
+            return Ok(catalog);
+        }
+        let keeps_storage = self.isolation == Isolation::RepeatableRead;
+        Ok(self.with_late_indexes(Rc::new(catalog.adopt_present(keeps_storage))))
     }
 
     /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.

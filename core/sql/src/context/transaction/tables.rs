@@ -18,6 +18,9 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::SystemTable;
 
+const REPLACED: TxnError =
+    TxnError::Serialization("a table was rewritten or truncated after the snapshot");
+
 /// Whether the timestamp of a transaction is its snapshot already. As in PostgreSQL, LOCK does not take the snapshot.
 #[derive(Clone, Copy, Default, Eq, PartialEq)]
 pub(super) enum SnapshotUse {
@@ -43,7 +46,8 @@ impl OpenTransaction {
             return Some(refused);
         }
         if self.authority.is_ahead()
-            && let Some(late) = self.admit_late_tables(tables)
+            && let Some(late) =
+                self.replaced_table(tables).or_else(|| self.admit_late_tables(tables))
         {
             return Some(late);
         }
@@ -72,6 +76,9 @@ impl OpenTransaction {
         wait: LockWait,
         services: &Services,
     ) -> Result<(), SqlError> {
+        if self.replaced_table(tables).is_some() {
+            return Err(REPLACED.into());
+        }
         let has_snapshot = self.keeps_snapshot();
         let mode = tables.iter().find(|(table, _)| *table == first);
         let mode = mode.map_or(TableLockMode::RowExclusive, |(_, mode)| *mode);
@@ -195,6 +202,9 @@ impl OpenTransaction {
         if self.is_new(table.id) || self.txn.table_modes(table.id).contains(mode) {
             return Ok(true);
         }
+        if self.authority.is_ahead() && self.replaced_table(&[(table.id, mode)]).is_some() {
+            return Err(REPLACED.into());
+        }
         if self.txn.use_table(table.id, mode) {
             // A schema change may have begun and ended since the statement has got its catalog.
             let is_replaced = |newest: Rc<Catalog>| {
@@ -242,6 +252,25 @@ impl OpenTransaction {
             Err(TxnError::LockTimeout) => Ok(false),
             other => Ok(other.map(|()| true)?),
         }
+    }
+
+    /// Returns a table that another transaction has given new storage after the snapshot of REPEATABLE READ, unless the statement
+    /// only reads the old one. The new storage would show no rows, and the old one takes no writes or locks.
+    fn replaced_table(&self, tables: &[(TableId, TableLockMode)]) -> Option<TableId> {
+        let is_checked = self.isolation == Isolation::RepeatableRead && !self.is_earlier();
+        let catalog = self.held_catalog().filter(|_| is_checked && self.authority.is_ahead())?;
+        let snapshot = Rc::clone(&catalog).of_snapshot();
+        let has_other = |table: &TableDescriptor, other: &Catalog| {
+            other.table_by_oid(table.oid).is_some_and(|same| same.id != table.id)
+        };
+        let is_replaced = |(id, mode): &&(TableId, TableLockMode)| match snapshot.table_of_rows(*id)
+        {
+            Some(old) => TableLockMode::AccessShare < *mode && has_other(old, catalog.present()),
+            None => {
+                catalog.present().table_of_rows(*id).is_some_and(|new| has_other(new, &snapshot))
+            }
+        };
+        tables.iter().find(is_replaced).map(|(id, _)| *id)
     }
 
     /// Prepares the use of tables whose storage was created after the snapshot. Returns one for which the transaction must move to

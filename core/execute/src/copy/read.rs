@@ -354,7 +354,7 @@ impl<'a> CopyIn<'a> {
     }
 
     /// Prepares a row for the writer. Returns false if a trigger skips it, or inserts it in the place of a view.
-    async fn complete(&mut self, row: &mut Vec<Datum>) -> Result<bool, SqlError> {
+    async fn complete(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
         let Some(view) = &self.view else { return self.writer.complete(row).await };
         Box::pin(restrict_for_triggers(view, self.context, row, None)).await?;
         let kind = TriggerKind::INSERT | TriggerKind::ROW;

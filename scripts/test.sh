@@ -40,7 +40,7 @@ about() {
         build) echo "build the server, the simulator and all tests; the later stages need it" ;;
         tests) echo "cargo test" ;;
         nodes) echo "real nodes: recovery, backups, security, changes of the cluster" ;;
-        conformance) echo "PostgreSQL's regression files and isolation specs" ;;
+        conformance) echo "PostgreSQL's regression files and isolation specs, and recorded interleavings" ;;
         protocols) echo "one client for each protocol" ;;
         pages) echo "links, the generated reference, and the commands of the README and the tutorial" ;;
         instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
@@ -88,6 +88,7 @@ stage_nodes() { cargo test "${everything[@]}" --test nodes -- --test-threads 1 -
 stage_conformance() {
     step scripts/e2e/conformance.sh
     step scripts/e2e/isolation.sh
+    step clients/interleavings/run.py replay clients/interleavings/sample.jsonl
 }
 
 stage_protocols() {

@@ -34,8 +34,8 @@ use shardforge_value::types::datetime::Zone;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// If so many keys beside a new entry contain no committed one, the whole side of its group is read.
-const NEIGHBOURS_MAX: usize = 16;
+/// The entries that the first scan beside a new one asks for. Each further scan asks for twice as many.
+const FIRST_NEIGHBOURS: usize = 2;
 
 /// The keys of an entry, and its reference to its row.
 type KeysAndRow = (Row, Bytes);
@@ -384,33 +384,38 @@ fn request(
     ScanRequest { index_ref, route, span, reverse: false, rows_max: limit::SCAN_ROWS_MAX }
 }
 
-/// Returns the part of a group that can conflict with its checked entries.
-async fn checked_span(
+/// Returns the rest of a group from the first entry that can conflict with its checked ones. If there is a second value, no entry
+/// can conflict that follows the first committed one after this key.
+async fn checked_span<'k>(
     access: &TableAccess,
     index: &IndexDescriptor,
     prefix: &[Datum],
-    checked: Option<&CheckedEntries<'_>>,
+    checked: Option<&CheckedEntries<'k>>,
     context: &ExecContext,
-) -> Result<Span, SqlError> {
+) -> Result<(Span, Option<&'k Key>), SqlError> {
     let group = Span::prefix(access.index_prefix(index, prefix).into());
     let is_narrow = is_disjoint(access, index) && !context.open.is_new(access.descriptor.id);
-    let Some(checked) = checked.filter(|_| is_narrow) else { return Ok(group) };
+    let Some(checked) = checked.filter(|_| is_narrow) else { return Ok((group, None)) };
     let in_group = checked.positions.range::<Key, _>(&group.start..&group.end);
     let mut keys = in_group.filter(|(_, at)| checked.range.contains(at)).map(|(key, _)| *key);
-    let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else { return Ok(group) };
-    // An entry of this transaction may still await its check.
-    let neighbour = async |start: Key, end: Key, reverse| {
-        let whole = request(access, index, prefix, Span { start, end });
-        let nearest = ScanRequest { reverse, rows_max: NEIGHBOURS_MAX, ..whole };
-        let rows = scan_group(prefix, nearest, context).await?.rows;
-        Ok::<_, SqlError>(rows.into_iter().find(|found| !found.is_own()).map(|found| found.key))
+    let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else {
+        return Ok((group, None));
     };
-    let before = neighbour(group.start.clone(), first.clone(), true).await?;
-    let after = neighbour(last.successor(), group.end.clone(), false).await?;
-    Ok(Span {
-        start: before.unwrap_or(group.start),
-        end: after.map_or(group.end, |key| key.successor()),
-    })
+    let mut left = Some(Span { start: group.start.clone(), end: first.clone() });
+    let mut rows_max = FIRST_NEIGHBOURS;
+    while let Some(span) = left {
+        let nearest =
+            ScanRequest { reverse: true, rows_max, ..request(access, index, prefix, span) };
+        let batch = scan_group(prefix, nearest, context).await?;
+        context.tick(1 + batch.rows.len()).await;
+        // An entry of this transaction may still await its check.
+        if let Some(before) = batch.rows.into_iter().find(|found| !found.is_own()) {
+            return Ok((Span { start: before.key, end: group.end }, Some(last)));
+        }
+        left = batch.resume;
+        rows_max = limit::SCAN_ROWS_MAX.min(2 * rows_max);
+    }
+    Ok((group, Some(last)))
 }
 
 /// Checks all entries of a new index. Fails with 23P01 or 23505.
@@ -434,17 +439,25 @@ async fn first_conflict(
     context: &ExecContext,
 ) -> Result<Option<[KeysAndRow; 2]>, SqlError> {
     let width = group_width(index);
-    let mut left = Some(checked_span(access, index, prefix, checked, context).await?);
+    let (span, last) = checked_span(access, index, prefix, checked, context).await?;
+    let mut left = Some(span);
+    let mut rows_max = if last.is_some() { FIRST_NEIGHBOURS } else { limit::SCAN_ROWS_MAX };
     // The entries of the current group, and their memory.
     let (mut added, mut others, mut bytes): (Vec<KeysAndRow>, Vec<KeysAndRow>, usize) =
         Default::default();
     while let Some(span) = left {
-        let request = request(access, index, prefix, span);
-        let batch = match checked {
+        let request = ScanRequest { rows_max, ..request(access, index, prefix, span) };
+        let mut batch = match checked {
             Some(_) => scan_group(prefix, request, context).await?,
             None => context.open.txn.scan(request).await?,
         };
         left = batch.resume;
+        rows_max = limit::SCAN_ROWS_MAX.min(2 * rows_max);
+        let is_end = |found: &Found| last.is_some_and(|last| *last < found.key) && !found.is_own();
+        if let Some(end) = batch.rows.iter().position(is_end) {
+            batch.rows.truncate(end + 1);
+            left = None;
+        }
         for found in batch.rows {
             context.tick(1).await;
             let is_new =

@@ -248,6 +248,8 @@ pub enum ErrorCause {
     ResultChanged,
     /// The transaction was the victim of a deadlock.
     Deadlock(WaitCycle),
+    /// A statement does not fit the definitions of its tables. It would have taken these locks.
+    Unbound(Vec<(crate::id::TableId, crate::table_lock::TableLockMode)>),
 }
 
 /// The wait of one transaction for a lock of another one.

@@ -8,10 +8,10 @@ use crate::coverage;
 use crate::evaluator::Evaluator;
 use crate::point::RowQuery;
 use crate::run::PlanState;
-use crate::table_uses::{is_brief, locks};
+use crate::table_uses::{is_brief, locks, named_locks};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{ErrorCause, SqlError};
 use shardforge_base::id::TableId;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::NamePrecedence;
@@ -380,8 +380,11 @@ fn bind_and_optimize(
         volatility,
         outputs,
     };
-    let bound = bind::bind(statement, hints, &names)?;
+    let bound = bind::bind(statement, hints, &names);
     let tables = names.tables.take();
+    let bound = bound.map_err(|error| {
+        error.caused_by(ErrorCause::Unbound(named_locks(statement, &tables, &facts.catalog)))
+    })?;
     let plan = facts.optimize(bound, &names.needs.borrow());
     coverage::complete(&plan, &mut names.needs.borrow_mut())?;
 

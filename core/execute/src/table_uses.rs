@@ -3,7 +3,7 @@
 use crate::coverage::parts_of;
 use shardforge_base::id::TableId;
 use shardforge_base::table_lock::TableLockMode;
-use shardforge_parser::ast::TriggerKind;
+use shardforge_parser::ast::{Statement, TriggerKind};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::Access;
@@ -111,6 +111,23 @@ pub(crate) fn locks(
             relation.lock_ids().map(move |id| (id, mode))
         })
         .collect()
+}
+
+/// Returns the locks of the relations that a statement has named before its binding failed. A change names its target first.
+pub(crate) fn named_locks(
+    statement: &Statement,
+    named: &[u32],
+    catalog: &Catalog,
+) -> Vec<(TableId, TableLockMode)> {
+    let changes_rows = matches!(
+        statement,
+        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Merge(_)
+    );
+    let first = if changes_rows { TableLockMode::RowExclusive } else { TableLockMode::AccessShare };
+    let modes = std::iter::once(first).chain(std::iter::repeat(TableLockMode::AccessShare));
+    let relations = named.iter().filter_map(|oid| catalog.relation_by_oid(*oid));
+    let locks = relations.zip(modes);
+    locks.flat_map(|(relation, mode)| relation.lock_ids().map(move |id| (id, mode))).collect()
 }
 
 /// The modes by the OIDs of the tables.

@@ -13,7 +13,9 @@ use crate::run::Request;
 use crate::session::{Flow, Session};
 use crate::transaction::Block;
 use shardforge_base::error::SqlError;
+use shardforge_execute::planned::ParameterHints;
 use shardforge_kv::knob;
+use shardforge_parser::ast::Statement;
 use shardforge_sql::context::wire::Formats;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
 use shardforge_value::types::DataType;
@@ -114,6 +116,29 @@ impl Session {
             self.transactions.abort(&self.services, Block::Idle).await;
         }
         Ok(renewed)
+    }
+
+    /// Prepares a statement again after the schema changes that may have caused its error.
+    pub(crate) async fn prepare_after_error(
+        &mut self,
+        error: SqlError,
+        text: Rc<str>,
+        statement: Rc<Statement>,
+        hints: ParameterHints<'_>,
+    ) -> Result<Prepared, SqlError> {
+        let is_alone = self.transactions.block == Block::Idle && self.transactions.open.is_none();
+        let open = self.open_transaction(is_alone).await?;
+        let mut result = Err(error);
+        // Each round locks one more table.
+        for _ in 0..knob::statement_plans_max() {
+            let Err(error) = result else { break };
+            self.await_definitions(error, &open).await?;
+            result = self.prepare_at_once(Rc::clone(&text), Rc::clone(&statement), hints).await;
+        }
+        if is_alone {
+            self.transactions.abort(&self.services, Block::Idle).await;
+        }
+        result
     }
 
     /// Registers the tables of a statement in the transaction. Returns true if the statement needs a new plan first, as after a wait.

@@ -29,7 +29,7 @@ use shardforge_value::types::enums::USER_TYPES_START;
 
 use shardforge_parser::ast::{Runner, Statement};
 use shardforge_sql::context::objects::PreparedLine;
-use shardforge_sql::context::transaction::OpenTransaction;
+use shardforge_sql::context::transaction::{OpenTransaction, closed_table};
 use shardforge_sql::context::wire::{self, Formats};
 use shardforge_sql::protocol::ClientReply;
 
@@ -133,8 +133,23 @@ impl Session {
         self.prepare_statement(text, statement, (&hints, &rules)).await
     }
 
-    /// Plans a statement to determine its parameters and columns.
+    /// Plans a statement to determine its parameters and columns. After an error it waits for a schema change of its tables.
     pub(crate) async fn prepare_statement(
+        &mut self,
+        text: Rc<str>,
+        statement: Rc<Statement>,
+        hints: planned::ParameterHints<'_>,
+    ) -> Result<Prepared, SqlError> {
+        match self.prepare_at_once(Rc::clone(&text), Rc::clone(&statement), hints).await {
+            Err(error) if closed_table(&error, &self.services).is_some() => {
+                Box::pin(self.prepare_after_error(error, text, statement, hints)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Plans a statement with the catalog that the session has now.
+    pub(crate) async fn prepare_at_once(
         &mut self,
         text: Rc<str>,
         statement: Rc<Statement>,

@@ -29,17 +29,71 @@ impl Session {
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..knob::statement_plans_max() {
-            let planned = self.plan_in(prepared, open).await?;
+            let planned = match self.plan_in(prepared, open).await {
+                Ok(planned) => planned,
+                Err(error) => {
+                    Box::pin(self.await_definitions(error, open)).await?;
+                    continue;
+                }
+            };
             match self.use_tables(&planned, open)? {
                 None if planned.plan.needs_values => {
                     let Some(statement) = &prepared.statement else { return Ok(planned) };
                     return Box::pin(self.plan_once(statement, Some(prepared), values, open)).await;
                 }
                 None => return Ok(planned),
-                Some(table) => self.await_tables(table, &planned, open).await?,
+                Some(table) => {
+                    match Box::pin(self.plan_beside(table, prepared, values, open)).await? {
+                        Some(pruned) => return Ok(pruned),
+                        None => self.await_tables(table, &planned, open).await?,
+                    }
+                }
             }
         }
         Err(changed_too_often())
+    }
+
+    /// Returns a plan for these values that needs no wait. A general plan names all partitions of a table, also a `closed` one.
+    async fn plan_beside(
+        &self,
+        closed: TableId,
+        prepared: &Prepared,
+        values: &[Datum],
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Option<Rc<Planned>>, SqlError> {
+        let catalog = open.catalog().await?;
+        let is_partition =
+            catalog.table_of_rows(closed).is_some_and(|table| table.parent.is_some());
+        let statement = prepared.statement.as_ref().filter(|_| is_partition && !values.is_empty());
+        let Some(statement) = statement else { return Ok(None) };
+        let planned = self.plan_for_values(statement, Some(prepared), values, open).await?;
+        let is_free = planned.tables.iter().all(|(table, _)| *table != closed)
+            && self.use_tables(&planned, open)?.is_none();
+        Ok(is_free.then_some(planned))
+    }
+
+    async fn plan_for_values(
+        &self,
+        statement: &Statement,
+        prepared: Option<&Prepared>,
+        values: &[Datum],
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Rc<Planned>, SqlError> {
+        let types = prepared.iter().flat_map(|prepared| &prepared.parameters);
+        let hints: Vec<_> = types.cloned().map(Some).collect();
+        let rules = prepared.map_or(&[][..], |prepared| &prepared.rules);
+        let facts = self.facts_for(prepared, open.catalog().await?).with_values(values);
+        planned::plan_declared(statement, &hints, rules, &facts).map(Rc::new)
+    }
+
+    /// As [`OpenTransaction::await_definitions`], until the statement is cancelled.
+    pub(crate) async fn await_definitions(
+        &self,
+        error: SqlError,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<(), SqlError> {
+        let work = open.await_definitions(error, self.lock_wait(), &self.services);
+        Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 
     /// As [`Self::current_plan`], for a plan that runs only once, with the parameters of `prepared` and these values.
@@ -51,11 +105,13 @@ impl Session {
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..knob::statement_plans_max() {
-            let types = prepared.iter().flat_map(|prepared| &prepared.parameters);
-            let hints: Vec<_> = types.cloned().map(Some).collect();
-            let rules = prepared.map_or(&[][..], |prepared| &prepared.rules);
-            let facts = self.facts_for(prepared, open.catalog().await?).with_values(values);
-            let planned = Rc::new(planned::plan_declared(statement, &hints, rules, &facts)?);
+            let planned = match self.plan_for_values(statement, prepared, values, open).await {
+                Ok(planned) => planned,
+                Err(error) => {
+                    Box::pin(self.await_definitions(error, open)).await?;
+                    continue;
+                }
+            };
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
                 Some(table) => self.await_tables(table, &planned, open).await?,

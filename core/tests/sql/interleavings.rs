@@ -1,4 +1,5 @@
-//! How transactions meet. `keys.txt` has cases with unique keys and exclusion constraints, and `rows.txt` cases with row locks.
+//! How transactions meet. `keys.txt` has cases with unique keys and exclusion constraints, `rows.txt` cases with row locks,
+//! and `definitions.txt` cases with schema changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +17,11 @@ fn inserts_wait_as_in_postgresql() {
 #[test]
 fn rows_are_locked_as_in_postgresql() {
     run_all(include_str!("rows.txt"));
+}
+
+#[test]
+fn schema_changes_meet_statements_as_in_postgresql() {
+    run_all(include_str!("definitions.txt"));
 }
 
 fn run_all(cases: &str) {

@@ -85,7 +85,7 @@ pub(crate) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
                     ObjectKind::Role => {
                         database::drop_role(name, dropped.if_exists, context).await?;
                     }
-                    _ => drop_index(context, name, dropped.if_exists, dropped.cascade).await?, // `Index`
+                    _ => drop_index(context, name, dropped).await?, // `Index`
                 }
             }
             Ok(())

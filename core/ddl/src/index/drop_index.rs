@@ -4,10 +4,12 @@ use std::rc::Rc;
 
 use crate::common::lock;
 use crate::common::names::{self, no_such, wrong_kind};
+use crate::index::index_job;
 use crate::table::change::TableChange;
-use crate::table::{columns, foreign_key};
+use crate::table::{columns, foreign_key, new_version};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{ObjectKind, ObjectName};
+use shardforge_base::table_lock::TableLockMode;
+use shardforge_parser::ast::{Drop, ObjectKind, ObjectName};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::execution::ExecContext;
@@ -16,15 +18,15 @@ use shardforge_sql::protocol::NoticeSeverity;
 pub(crate) async fn drop_index(
     context: &ExecContext,
     name: &ObjectName,
-    if_exists: bool,
-    cascade: bool,
+    statement: &Drop,
 ) -> Result<(), SqlError> {
     let skip = |message: String| {
         let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
         context.notice(NoticeSeverity::Notice, notice);
         Ok(())
     };
-    match remove_index(context, name, cascade).await {
+    let if_exists = statement.if_exists;
+    match remove_index(context, name, statement).await {
         Ok(true) => Ok(()),
         Ok(false) if if_exists => skip(format!("index \"{}\" does not exist", name.name())),
         Ok(false) => Err(no_such(ObjectKind::Index, name)),
@@ -39,8 +41,9 @@ pub(crate) async fn drop_index(
 async fn remove_index(
     context: &ExecContext,
     name: &ObjectName,
-    cascade: bool,
+    statement: &Drop,
 ) -> Result<bool, SqlError> {
+    let cascade = statement.cascade;
     let find = |catalog: &Catalog| match names::find(context, catalog, name)? {
         Some(Relation::Index(table, at)) => {
             check_index(table, *at, catalog)?;
@@ -60,9 +63,23 @@ async fn remove_index(
         Some(other) => Err(wrong_kind("index", other)),
         None => Ok(None),
     };
-    let Some(locked) = lock::bind(context, find).await? else { return Ok(false) };
+    let mode = match statement.concurrently {
+        true => TableLockMode::ShareUpdateExclusive,
+        false => TableLockMode::AccessExclusive,
+    };
+    let Some(locked) = lock::bind_against(context, mode, find).await? else { return Ok(false) };
     let at = locked.value.indexes.iter().position(|index| index.name == name.name().text);
     let Some(at) = at else { return Ok(false) };
+    if statement.concurrently {
+        if locked.value.routing().is_some() {
+            let message = format!("cannot drop partitioned index \"{}\" concurrently", name.name());
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+        let mut new =
+            TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+        index_job::begin_removal(&mut new, at, context);
+        return new_version::replace(context, &locked, &new).await.map(|()| true);
+    }
     let mut change = TableChange::new(context, locked);
     columns::drop_key(&mut change, at, cascade).await?;
     change.finish().await.map(|()| true)

@@ -111,6 +111,21 @@ pub(crate) fn begin(
     context.facts.objects.index_jobs.borrow_mut().push(index.oid);
 }
 
+/// Lets this session remove the index at a position of a new descriptor, after the commit. Queries stop using it at once.
+pub(crate) fn begin_removal(table: &mut TableDescriptor, at: usize, context: &ExecContext) {
+    let index = &mut table.indexes[at];
+    // Older transactions may read a valid index, so writers add entries until these have ended.
+    let is_read = index.options.build.is_none_or(|build| build.phase == BuildPhase::Replaced);
+    index.options.build = Some(IndexBuild {
+        phase: if is_read { BuildPhase::Replaced } else { BuildPhase::Dropping },
+        since: table.version,
+        replaces: index.options.build.and_then(|build| build.replaces),
+        session: session_of(context),
+        attempts: Default::default(),
+    });
+    context.facts.objects.index_jobs.borrow_mut().push(index.oid);
+}
+
 fn find(catalog: &Catalog, index: u32) -> Option<(Rc<TableDescriptor>, usize)> {
     let Relation::Index(table, at) = catalog.relation_by_oid(index)? else { return None };
     Some((Rc::clone(table), *at))

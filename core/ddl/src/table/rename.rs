@@ -6,6 +6,7 @@ use crate::common::{lock, names};
 use crate::table::check::check_unused;
 use crate::table::{inheritance, merge_columns, new_version, typed_table};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{ObjectKind, Rename, RenamedPart};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -74,14 +75,15 @@ async fn rename_index(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
         Some(Relation::Index(table, _)) => Ok(Some(Rc::clone(table))),
         _ => Ok(None), // dropped meanwhile
     };
-    let Some(locked) = lock::bind(context, find).await? else {
+    // Writers do not depend on the name, so they continue.
+    let mode = TableLockMode::ShareUpdateExclusive;
+    let Some(locked) = lock::bind_against(context, mode, find).await? else {
         return Err(names::undefined(&what.name));
     };
     let mut new = (*locked.value).clone();
     let at = new.indexes.iter().position(|index| index.name == what.name.name().text);
     let Some(at) = at else { return Err(names::undefined(&what.name)) };
     rename_index_at(&mut new, at, &what.to.text, context).await?;
-    lock::fence(context, &locked).await?;
     new.version += 1;
     new_version::replace(context, &locked, &new).await
 }

@@ -120,7 +120,7 @@ pub enum BuildPhase {
     WriteOnly,
     /// As `DeleteOnly`, but only REINDEX continues the build.
     Failed,
-    /// The index has the entries that REINDEX has replaced. Older transactions still read them.
+    /// The index is being dropped, or has the entries that REINDEX has replaced. Older transactions still read them.
     Replaced,
     /// Only older writers still add entries. The index is removed after them.
     Dropping,

@@ -338,7 +338,14 @@ impl CallFrame {
                     Box::pin(open.begin_statement(&context.services)).await?;
                     continue;
                 }
-                let planned = planned?;
+                let planned = match planned {
+                    Ok(planned) => planned,
+                    Err(error) => {
+                        let wait = context.facts.wait;
+                        Box::pin(open.await_definitions(error, wait, &context.services)).await?;
+                        continue;
+                    }
+                };
                 if !planned.tables.is_empty() {
                     context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }

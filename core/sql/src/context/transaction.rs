@@ -38,6 +38,7 @@ pub use savepoint::InnerSavepoint;
 use savepoint::SavedState;
 use smallvec::SmallVec;
 use tables::SnapshotUse;
+pub use tables::closed_table;
 
 /// An open transaction. The session shares it with the running statement.
 pub struct OpenTransaction {

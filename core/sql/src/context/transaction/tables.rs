@@ -9,7 +9,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::OpenTransaction;
 use crate::context::services::Services;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{ErrorCause, SqlError};
 use shardforge_base::id::TableId;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::txn::error::TxnError;
@@ -30,6 +30,12 @@ pub(super) enum SnapshotUse {
     AfterLock,
     /// A plan has run.
     Used,
+}
+
+/// Returns a lock that a statement would have to wait for, if its binding has failed. The error may be gone after that wait.
+pub fn closed_table(error: &SqlError, services: &Services) -> Option<(TableId, TableLockMode)> {
+    let Some(ErrorCause::Unbound(locks)) = &error.cause else { return None };
+    locks.iter().copied().find(|(table, mode)| services.source.has_closed(*table, *mode))
 }
 
 impl OpenTransaction {
@@ -93,6 +99,24 @@ impl OpenTransaction {
             }
         }
         self.see_newest_catalog(services).await
+    }
+
+    /// Waits for the schema change that [`closed_table`] finds, and reads the new catalog. The caller then plans again.
+    ///
+    /// # Errors
+    ///
+    /// `error` itself if there is no such change, and those of [`Self::await_tables`].
+    pub async fn await_definitions(
+        &self,
+        error: SqlError,
+        wait: LockWait,
+        services: &Services,
+    ) -> Result<(), SqlError> {
+        let is_open = |(table, mode): &(TableId, TableLockMode)| !self.txn.is_closed(*table, *mode);
+        match closed_table(&error, services).filter(|lock| !is_open(lock) && !self.txn.is_stale()) {
+            Some(lock) => self.await_tables(lock.0, &[lock], wait, services).await,
+            None => Err(error),
+        }
     }
 
     /// Whether a wait for a table must not change the rows that the transaction reads.

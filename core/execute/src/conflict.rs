@@ -467,6 +467,7 @@ impl<'a> Upsert<'a> {
     /// looked up again after a wait.
     async fn look_up(&self, proposals: &[Proposal]) -> Result<Vec<Lookup>, SqlError> {
         let txn = &self.run.context.open.txn;
+        let read_at = txn.read_timestamp();
         let mut lookups = self.lock_keys(proposals).await?;
 
         // An entry of a unique index does not show that its row is being written, so DO NOTHING asks for that row too.
@@ -520,7 +521,7 @@ impl<'a> Upsert<'a> {
                 // The lock of a row has returned a later version than that of its primary key.
                 if lookup.existing.is_none() || !self.access.descriptor.indexes[*at].primary {
                     self.check_visible(outcome)?;
-                    txn.record_outcome(lock, outcome).await?;
+                    txn.record_outcome(lock, outcome, read_at).await?;
                 }
             }
         }
@@ -621,7 +622,7 @@ impl<'a> Upsert<'a> {
         let row = decoded(self.row_form(), found, CommandNumber::NEWEST, context).await?;
         let has_key = self.key(*at, &row.values).await?.is_some_and(|(key, _)| key == wanted.key);
         if has_key {
-            txn.record_outcome(lock, &outcome).await?;
+            txn.record_outcome(lock, &outcome, txn.read_timestamp()).await?;
             lookup.existing = Some(Rc::new(row));
         }
         Ok(has_key)

@@ -126,13 +126,14 @@ impl Transaction {
         let mut awaited = None;
         let mut done = 0;
         while done < locks.len() {
+            let read_at = self.read_timestamp();
             let outcomes = self.lock_in_order(&locks[done..], scope).await?;
             let end = done + outcomes.len();
             for outcome in outcomes {
                 let lock = &locks[done];
                 let seen = self.seen_version(lock, &outcome);
                 let Some(found) = outcome.found() else {
-                    self.pass_version(lock, seen, !is_large).await?;
+                    self.pass_version(lock, seen, (!is_large).then_some(read_at)).await?;
                     checked.insert(lock.key.clone(), Expect::Seen(seen));
                     done += 1;
                     continue;
@@ -141,7 +142,7 @@ impl Transaction {
                     || lock.index_ref.is_system()
                     || awaited.as_ref() == Some(found)
                 {
-                    self.pass_version(lock, seen, true).await?;
+                    self.pass_version(lock, seen, Some(read_at)).await?;
                     let duplicate =
                         TxnError::Duplicate { tag: inserts[done].tag, key: lock.key.clone() };
                     return Err(self.confirm_duplicate(duplicate).await);
@@ -168,6 +169,7 @@ impl Transaction {
     }
 
     /// Makes the outcome of a lock count as a read of a SERIALIZABLE transaction, which moves past its version.
+    /// `read_at` is the timestamp that the transaction had before the request. A key without a lock can have changed since.
     ///
     /// # Errors
     ///
@@ -176,29 +178,33 @@ impl Transaction {
         &self,
         lock: &KeyLock,
         outcome: &LockOutcome,
+        read_at: Timestamp,
     ) -> Result<(), TxnError> {
         if self.options.isolation != Isolation::Serializable || self.has_buffered(&lock.key) {
             return Ok(());
         }
-        self.pass_version(lock, self.seen_version(lock, outcome), true).await
+        self.pass_version(lock, self.seen_version(lock, outcome), Some(read_at)).await
     }
 
-    /// Moves past the version that a lock has found, at SERIALIZABLE and in the catalog. With `is_read` it records the read.
+    /// Moves past the version that a lock has found, at SERIALIZABLE and in the catalog. With `read_at` it records the read.
     async fn pass_version(
         &self,
         lock: &KeyLock,
         seen: Option<Timestamp>,
-        is_read: bool,
+        read_at: Option<Timestamp>,
     ) -> Result<(), TxnError> {
         if self.options.isolation != Isolation::Serializable && !lock.index_ref.is_system() {
             return Ok(());
         }
-        let at = self.read_timestamp();
-        let valid_to = at.max(seen.unwrap_or_default());
-        if is_read {
-            self.note_key(lock.index_ref, (lock.key.clone(), lock.hash), valid_to);
+        let seen = seen.unwrap_or_default();
+        if let Some(read_at) = read_at {
+            self.note_key(lock.index_ref, (lock.key.clone(), lock.hash), read_at.max(seen));
         }
-        if at < valid_to { Box::pin(self.advance(valid_to)).await.map(drop) } else { Ok(()) }
+        if self.read_timestamp() < seen {
+            Box::pin(self.advance(seen)).await.map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes the rows of a new table or index as committed versions, without the buffer and its limits.

@@ -550,6 +550,7 @@ impl LockTable {
     /// last one for the first.
     fn find_cycle(&self, start: TxnId) -> Option<Vec<TxnId>> {
         let mut seen = BTreeSet::from([start]);
+        let mut listed = tables::ListedWaits::default();
         let mut path = vec![(start, self.blockers_of(start))];
         while let Some((_, blockers)) = path.last_mut() {
             match blockers.pop() {
@@ -558,7 +559,7 @@ impl LockTable {
                 }
                 Some(next) => {
                     if seen.insert(next) {
-                        path.push((next, self.blockers_of(next)));
+                        path.push((next, self.new_blockers(next, &mut listed)));
                     }
                 }
                 None => {

@@ -11,6 +11,8 @@
 //! PostgreSQL's `src/backend/storage/lmgr/README`: a holder goes before the waiters that wait for it, and a cycle that depends on
 //! the order of a queue is resolved by another order.
 
+use std::collections::BTreeMap;
+
 use super::{Acquired, LockTable, Waiter};
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{LockMode, TableLockBody};
@@ -18,6 +20,7 @@ use crate::step::channel::oneshot;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
+use shardforge_base::map::FixedMap;
 use shardforge_base::table_lock::{TableLockMode, TableLockModes};
 use shardforge_base::time::Mono;
 
@@ -29,8 +32,17 @@ const PREFIX: [u8; 8] = [0; 8];
 pub(super) struct TableWaiter {
     txn: TxnId,
     mode: TableLockMode,
-    /// The holders that the nodes have reported. `None` before the first report.
+    /// The holders that the nodes have reported, in ascending order. `None` before the first report.
     users: Option<Vec<TxnId>>,
+}
+
+/// What one search for a cycle has listed. Without it, the edges of a queue would grow with the square of its length.
+#[derive(Default)]
+pub(super) struct ListedWaits {
+    /// The position of each waiter in the queues that the search has reached.
+    places: FixedMap<TxnId, usize>,
+    /// For each table and mode, the last position whose blockers are listed.
+    last: BTreeMap<(TableId, TableLockMode), usize>,
 }
 
 fn key_of(table: TableId, mode: TableLockMode) -> Key {
@@ -74,9 +86,15 @@ impl LockTable {
             && let Some(place) = queue.iter_mut().find(|place| place.txn == txn.id)
         {
             waiter.sender = sender;
-            has_new_waits = body.users.is_some() && place.users != body.users;
-            if has_new_waits {
-                place.users.clone_from(&body.users);
+            has_new_waits = false;
+            if let Some(users) = &body.users {
+                let mut users = users.clone();
+                users.sort_unstable();
+                let known = place.users.as_deref();
+                has_new_waits = known.is_none_or(|known| {
+                    users.iter().any(|user| known.binary_search(user).is_err())
+                });
+                place.users = Some(users);
             }
             needs_report = !place.is_ready();
         } else if limit::LOCK_WAITERS_MAX <= queue.len() {
@@ -133,6 +151,31 @@ impl LockTable {
         let earlier = queue[..at].iter().filter(|place| mode.conflicts().contains(place.mode));
         let holders = self.table_holders(table, *mode, txn).chain(users.iter().flatten().copied());
         earlier.map(|place| place.txn).chain(holders).collect()
+    }
+
+    /// As [`Self::blockers_of`], but may omit transactions that an earlier call with `listed` has returned.
+    pub(super) fn new_blockers(&self, txn: TxnId, listed: &mut ListedWaits) -> Vec<TxnId> {
+        let table = self.waiting.get(&txn).and_then(table_of);
+        let Some((table, queue)) =
+            table.and_then(|table| Some((table, self.table_queues.get(&table)?)))
+        else {
+            return self.blockers_of(txn);
+        };
+        if !listed.places.contains_key(&txn) {
+            listed.places.extend(queue.iter().enumerate().map(|(at, place)| (place.txn, at)));
+        }
+        let Some(&at) = listed.places.get(&txn) else { return Vec::new() };
+        let TableWaiter { mode, users, .. } = &queue[at];
+        let Some(last) = listed.last.get_mut(&(table, *mode)) else {
+            listed.last.insert((table, *mode), at);
+            return self.table_blockers(table, txn);
+        };
+        let has_same_users = *users == queue[*last].users;
+        let new_users = users.as_deref().filter(|_| !has_same_users).unwrap_or_default();
+        let earlier =
+            queue[at.min(*last)..at].iter().filter(|place| mode.conflicts().contains(place.mode));
+        *last = at.max(*last);
+        earlier.map(|place| place.txn).chain(new_users.iter().copied()).collect()
     }
 
     fn place_of(&self, table: TableId, txn: TxnId) -> Option<(&[TableWaiter], usize)> {

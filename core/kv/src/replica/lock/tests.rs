@@ -105,6 +105,29 @@ fn the_search_ends_with_a_victim_that_waits_elsewhere_and_has_a_session() {
 }
 
 #[test]
+fn a_search_lists_each_waiter_of_a_table_once_for_its_mode() {
+    let mut table = LockTable::new(1);
+    let count = 200;
+    for number in 0..count {
+        let mode = shardforge_base::table_lock::TableLockMode::AccessExclusive;
+        let held = Default::default();
+        let wait = crate::replica::request::Wait::Slice { slice_ms: 1 };
+        let body = crate::replica::request::TableLockBody {
+            txn: txn(number),
+            table: TableId(7),
+            mode,
+            held,
+            users: None,
+            wait,
+        };
+        assert!(table.acquire_table(&body, true, Mono(0)).unwrap().is_none());
+    }
+    let mut listed = tables::ListedWaits::default();
+    let edges = (0..count).flat_map(|number| table.new_blockers(txn(number).id, &mut listed));
+    assert_eq!(Vec::from_iter(edges), Vec::from_iter((0..count - 1).map(|number| txn(number).id)));
+}
+
+#[test]
 fn a_transaction_can_release_its_later_locks() {
     let mut table = LockTable::new(1);
     let token = |acquired| match acquired {

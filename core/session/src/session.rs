@@ -613,7 +613,9 @@ fn pass_to_routine(
         .or_else(|| over.as_ref().map(Expiry::error))
         .unwrap_or_else(timed_out);
     let is_caught = |objects: &Rc<SessionObjects>| {
-        0 < objects.cancel_handlers.get() && error.state == sqlstate::QUERY_CANCELED
+        0 < objects.cancel_handlers.get()
+            && error.state == sqlstate::QUERY_CANCELED
+            && !inbox.is_terminated()
     };
     let Some(objects) = inbox.objects.borrow().upgrade().filter(is_caught) else {
         return Err(error);

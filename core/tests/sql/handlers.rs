@@ -77,3 +77,14 @@ fn a_handler_catches_a_conflict_at_repeatable_read() {
         "UPDATE 1\nCOMMIT\n"
     );
 }
+
+#[test]
+fn a_handler_for_query_canceled_does_not_catch_a_termination() {
+    let (mut world, other, client) = start();
+    let block = "do $$ begin loop begin perform pg_sleep(9); exception when query_canceled then end; end loop; end $$";
+    send_waiting(&mut world, &client, block);
+    let others = "from pg_stat_activity where pid <> pg_backend_pid() and query like 'do %'";
+    world.query(&other, &format!("select pg_terminate_backend(pid) {others}"));
+    assert!(replies_after_a_second(&mut world, &client).contains("57P01"));
+    assert_eq!(world.query(&other, &format!("select count(*) {others}")), "0\nSELECT 1\n");
+}

@@ -347,12 +347,19 @@ impl Transaction {
         LockTarget::Row { only_reads: lock.only_reads, is_fixed, reports_exclusive }
     }
 
-    /// Returns the target of [`Self::lock_one`]. SERIALIZABLE takes the row that the key has now.
-    pub(super) fn first_target(&self, lock: RowLockMode) -> LockTarget {
+    /// Whether [`Self::lock_one`] takes the row that its key has now, and moves the transaction to that version. A repeated
+    /// transaction at REPEATABLE READ does, because it would lose a busy row again with each new snapshot.
+    fn takes_newest(&self) -> bool {
         match self.options.isolation {
-            Isolation::Serializable => LockTarget::Key,
-            Isolation::ReadCommitted | Isolation::RepeatableRead => self.row_target(lock),
+            Isolation::Serializable => true,
+            Isolation::RepeatableRead => 0 < self.options.replays,
+            Isolation::ReadCommitted => false,
         }
+    }
+
+    /// Returns the target of [`Self::lock_one`].
+    pub(super) fn first_target(&self, lock: RowLockMode) -> LockTarget {
+        if self.takes_newest() { LockTarget::Key } else { self.row_target(lock) }
     }
 
     /// Reads and locks one row that the statement has not read before. SERIALIZABLE moves to a later timestamp if the row
@@ -391,8 +398,9 @@ impl Transaction {
         let is_hidden =
             self.state.borrow().hides(index_ref, scope.command) && seen != Some(OWN_VERSION);
         self.note_key(index_ref, (lock.key, hash), valid_to);
-        if at < valid_to && self.options.isolation == Isolation::Serializable {
-            Box::pin(self.advance_past(index_ref, valid_to, scope.command)).await?;
+        if at < valid_to && self.takes_newest() {
+            Box::pin(self.advance(valid_to)).await?;
+            self.move_command(scope.command);
         }
         Ok(if is_hidden { LockOutcome::Unlocked(None) } else { outcome })
     }

@@ -286,6 +286,13 @@ impl Buffer {
             && self.writes.range::<Key, _>(range()).next().is_some()
     }
 
+    /// Returns the written key of a span that has `skipped` others before it, in ascending or descending order.
+    pub(super) fn nth_key(&self, span: &Span, reverse: bool, skipped: usize) -> Option<&Key> {
+        let span = Some(span).filter(|span| !span.is_empty())?;
+        let mut keys = self.writes.range::<Key, _>(&span.start..&span.end).map(|(key, _)| key);
+        if reverse { keys.nth_back(skipped) } else { keys.nth(skipped) }
+    }
+
     /// Returns the last writes before a command in a span, in key order.
     pub(super) fn within(&self, span: &Span, command: CommandNumber) -> Vec<(Key, Option<Bytes>)> {
         if self.writes.is_empty() || span.is_empty() {

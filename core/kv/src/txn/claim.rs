@@ -152,8 +152,18 @@ impl Transaction {
             let version = Some(stored.at);
             rows.extend(live_row(stored)?.map(|row| Found { key, row, version }));
         }
+
+        // The batch also ends after the requested number of the transaction's own writes.
+        let buffer = &self.state.borrow().buffer;
         let covered = request.span.scanned(resume.as_ref(), reverse);
-        let own_writes = self.state.borrow().buffer.within(&covered, CommandNumber::NEWEST);
+        let resume = match buffer.nth_key(&covered, reverse, request.rows_max) {
+            Some(key) if reverse => Some(Span { end: key.successor(), ..request.span.clone() }),
+            Some(key) => Some(Span { start: key.clone(), ..request.span.clone() }),
+            None => resume,
+        };
+        let covered = request.span.scanned(resume.as_ref(), reverse);
+        rows.retain(|found| covered.contains(&found.key.0));
+        let own_writes = buffer.within(&covered, CommandNumber::NEWEST);
         let rows = overlay(rows, own_writes, reverse);
         Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
     }

@@ -67,7 +67,7 @@ impl Catalog {
     }
 
     /// Returns a catalog with the definitions of [`Self::present`], for statements that read the rows of this one's snapshot.
-    /// With `keeps_storage`, a table that has other storage but the same columns keeps its old descriptor.
+    /// With `keeps_storage`, a table that has other storage keeps its old descriptor, unless it shares changed columns with relatives.
     pub fn adopt_present(self: Rc<Self>, keeps_storage: bool) -> Self {
         let present = self.present();
         let mut altered = BTreeMap::new();
@@ -75,8 +75,15 @@ impl Catalog {
             if let Relation::Table(old) = relation
                 && let Some(new) = present.table_by_oid(old.oid)
             {
-                let is_kept = old.id != new.id
-                    && (old.materialized.is_some() || keeps_storage && old.columns == new.columns);
+                let is_alone = || {
+                    old.parent.is_none()
+                        && !old.has_parts()
+                        && old.inheritance == Default::default()
+                        && self.child_tables(old.oid).next().is_none()
+                };
+                let fits = || old.columns == new.columns || is_alone();
+                let is_kept =
+                    old.id != new.id && (old.materialized.is_some() || keeps_storage && fits());
                 let table = if is_kept { Some(Rc::clone(old)) } else { for_old_rows(old, new) };
                 altered.extend(table.map(|table| (old.oid, Relation::Table(table))));
             }

@@ -37,9 +37,11 @@ const ALLOWED: [&str; 14] = [
     "72000", // snapshot too old: the transaction's node was declared dead
 ];
 
-/// Whether an error is in [`ALLOWED`], or comes from a drawn count of memory. The budgets have other messages.
+/// Whether an error is in [`ALLOWED`], or comes from a drawn count or shortage of memory. The budgets have other messages.
 pub(crate) fn is_always_allowed(error: &SqlError) -> bool {
-    ALLOWED.contains(&error.state.as_str()) || error.message == "out of memory for the statement"
+    ALLOWED.contains(&error.state.as_str())
+        || error.message == "out of memory for the statement"
+        || error.detail.as_ref().is_some_and(|detail| detail.contains("short of memory"))
 }
 
 /// The transactions of one client.

@@ -18,7 +18,7 @@ use crate::join::merge::MergeJoinOp;
 use crate::join::nested_loop::nested_loop;
 use crate::join::pairs::{JoinInputs, Shape};
 use crate::limit::{LimitOp, first_groups, limits, sliced};
-use crate::lock::LockOp;
+use crate::lock::{LockOp, RowCount};
 use crate::operator::resumed;
 use crate::operator::{BoxOperator, appended, first_rows, postponed};
 use crate::paced::one_by_one;
@@ -89,7 +89,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             let input = if limit.is_some() { build_lazy(input) } else { build(input) };
             Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
         }
-        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, false)),
+        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, None)),
         PhysicalPlan::Distinct { input, on } => {
             Box::new(distinct_rows(build(input), input.width(), on.clone()))
         }
@@ -322,8 +322,21 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Counted { input, actual } => counted(build_lazy(input), actual.clone()),
         PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build_lazy)),
-        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, true)),
+        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, Some(RowCount::default()))),
         _ => build(plan), // has no effects
+    }
+}
+
+/// As [`build_lazy`], for a cursor. A lock at the top of the plan takes as many rows at once as `demand` allows.
+pub(crate) fn build_for_cursor(plan: &PhysicalPlan, demand: &RowCount) -> BoxOperator {
+    match plan {
+        PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, Some(Rc::clone(demand)))),
+        PhysicalPlan::Project { input, exprs }
+            if has_effects(input) && !exprs.iter().any(Expr::is_volatile) =>
+        {
+            projection(build_for_cursor(input, demand), exprs.clone())
+        }
+        _ => build_lazy(plan), // has no lock at its top
     }
 }
 

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::build::{build, build_lazy};
+use crate::build::{build, build_for_cursor};
 use crate::columnar::spill::buffered;
+use crate::lock::RowCount;
 use crate::operator::{BoxOperator, collect};
 use crate::planned::Planned;
 use crate::run::{PlanState, bytes_of};
@@ -43,6 +44,8 @@ pub struct Cursor {
     counts_rows: bool,
     /// The command of a query that runs as its rows are fetched.
     command: Option<RunningCommand>,
+    /// The rows that the reader of a lazy query has announced.
+    demand: Option<RowCount>,
 }
 
 impl Cursor {
@@ -97,6 +100,7 @@ impl Cursor {
             count: 0,
             counts_rows: true,
             command: None,
+            demand: None,
         };
         if planned.calls_writers {
             context.allow_nested_writes();
@@ -107,13 +111,17 @@ impl Cursor {
             _ if !planned.plan.changes.is_empty() => Box::pin(dml::change_all(&cursor.run)).await,
             // A query that only reads returns its rows on demand. A point lookup needs no operators.
             PlanRoot::Query(plan) if !planned.calls_writers || is_lazy => {
-                let build = if is_lazy { build_lazy } else { build };
                 let rows = match is_lazy && planned.calls_volatile {
                     true => None,
                     false => point::rows(plan, planned, &cursor.run).await?,
                 };
                 match rows {
                     Some(rows) => cursor.held = rows.into(),
+                    None if is_lazy => {
+                        let operator =
+                            build_for_cursor(plan, cursor.demand.insert(RowCount::default()));
+                        (cursor.operator, cursor.command) = (Some(operator), command);
+                    }
                     None => (cursor.operator, cursor.command) = (Some(build(plan)), command),
                 }
                 return Ok(cursor);
@@ -143,8 +151,14 @@ impl Cursor {
         Ok(cursor)
     }
 
+    /// Announces that so many further rows will be read, so that one request can lock them.
+    pub fn expect_rows(&self, count: usize) {
+        self.demand.iter().for_each(|demand| demand.set(count));
+    }
+
     /// Reads all remaining rows into memory, before a later statement changes the definitions of their tables.
     pub async fn finish_reading(&mut self) -> Result<(), SqlError> {
+        self.expect_rows(usize::MAX);
         if let Some(operator) = self.operator.take() {
             self.operator = Some(buffered(operator, &self.run).await?);
         }

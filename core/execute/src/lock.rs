@@ -8,6 +8,7 @@
 //!
 //! PostgreSQL 18: `ExecLockRows`. See `docs/decisions/1301-one-rule-for-locks.md`.
 
+use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -189,14 +190,17 @@ impl Query {
     }
 }
 
+/// A number of rows that a cursor passes to its operator.
+pub(crate) type RowCount = Rc<Cell<usize>>;
+
 pub(crate) struct LockOp {
     plan: Rc<PhysicalPlan>,
     tables: Vec<RowLockTarget>,
     recheck: Option<Rc<Recheck>>,
     limit: Option<Expr>,
     offset: Option<Expr>,
-    /// Whether its consumer may stop after any row.
-    is_lazy: bool,
+    /// If its consumer may stop after any row, the number of rows that it will still read for certain.
+    demand: Option<RowCount>,
     query: Option<Query>,
     /// How many rows OFFSET still skips, and how many LIMIT still allows. `None` before the first batch.
     left: Option<(usize, usize)>,
@@ -204,8 +208,8 @@ pub(crate) struct LockOp {
 }
 
 impl LockOp {
-    /// Creates the operator for a `Lock` node. With `is_lazy` each batch has one row.
-    pub(crate) fn new(plan: &PhysicalPlan, is_lazy: bool) -> Self {
+    /// Creates the operator for a `Lock` node. With a `demand`, a batch has at most that many rows, or one.
+    pub(crate) fn new(plan: &PhysicalPlan, demand: Option<RowCount>) -> Self {
         let PhysicalPlan::Lock { input: plan, tables, recheck, limit, offset } = plan.clone()
         else {
             unreachable!("only a lock has this operator")
@@ -216,7 +220,7 @@ impl LockOp {
             recheck,
             limit,
             offset,
-            is_lazy,
+            demand,
             query: None,
             left: None,
             has_locked: false,
@@ -238,7 +242,7 @@ impl LockOp {
             })
         };
         let tables = self.tables.iter().map(table).collect::<Result<Vec<_>, SqlError>>()?;
-        let may_stop = self.is_lazy || self.limit.is_some();
+        let may_stop = self.demand.is_some() || self.limit.is_some();
         let input = match self.locking_scan(tables[0].lock, may_stop) {
             Some(scan) => scan,
             None if may_stop => build_lazy(&self.plan),
@@ -345,9 +349,12 @@ impl Operator for LockOp {
             if give == 0 {
                 return Ok(None);
             }
-            let is_single = self.is_lazy || run.batch_rows() == 1;
-            let mut rows =
-                self.rows(skip.saturating_add(if is_single { 1 } else { give }), run).await?;
+            let count = match &self.demand {
+                _ if run.batch_rows() == 1 => 1,
+                Some(demand) => demand.get().clamp(1, give),
+                None => give,
+            };
+            let mut rows = self.rows(skip.saturating_add(count), run).await?;
             if rows.is_empty() {
                 return Ok(None);
             }

@@ -97,6 +97,7 @@ impl Declared {
             }
             let Some(source) = &mut self.source else { return Ok(false) };
             self.has_failed = true;
+            source.expect_rows(wanted as usize);
             let fetched = source.next(wanted).await?;
             self.has_failed = false;
             match fetched {

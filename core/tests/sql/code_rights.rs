@@ -510,6 +510,24 @@ fn the_owners_in_a_subscription_share_no_cursor_descriptor_or_setting() {
 }
 
 #[test]
+fn an_open_cursor_changes_no_setting_of_another_role() {
+    let mut scene = Scene::new();
+    scene.run("create function path() returns text language plpgsql security definer set search_path = public as $$
+            begin create table made (); drop table made; return current_setting('search_path'); end $$;
+        create table p (id int primary key); insert into p values (1); grant references on p to m; set role m;
+        create function m.leave() returns int language plpgsql as $$ declare c refcursor;
+            begin open c for select set_config('search_path', 'm', false); return 1; end $$;
+        create function m.on_delete() returns trigger language plpgsql as $$ begin perform m.leave(); return old; end $$;
+        create table m.child (id int references p on delete cascade); insert into m.child values (1);
+        create trigger f before delete on m.child for each row execute function m.on_delete(); reset role");
+    let before = scene.value("show search_path");
+    scene.run("begin; set local role m; select m.leave()");
+    assert_eq!(scene.value("select path()"), "public");
+    scene.run("commit; begin; delete from p; create table public.z (); commit");
+    assert_eq!(scene.value("show search_path"), before);
+}
+
+#[test]
 fn a_deferred_check_runs_as_its_writer() {
     let mut scene = Scene::new();
     scene.run("set role m; create procedure m.twins() security definer language sql as 'insert into m.t values (1, 7), (2, 7)'; reset role");

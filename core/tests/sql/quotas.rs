@@ -96,3 +96,11 @@ fn a_role_leaves_oids_for_the_others_and_their_end_is_an_error() {
         assert_eq!(failure.as_deref(), Some("54000"));
     }
 }
+
+#[test]
+fn the_variables_of_open_cursors_count_for_their_session() {
+    let (mut world, [_, ann, ..]) = start();
+    let cursors = "begin; do $$ declare c refcursor; x text = repeat('x', 4000000);
+        begin for i in 1..# loop c = null; x = x || i; open c for select 1; end loop; end $$; rollback";
+    assert_eq!([2, 200].map(|count| run(&mut world, &ann, cursors, count)), ["ok", "53200"]);
+}

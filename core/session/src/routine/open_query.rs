@@ -45,17 +45,20 @@ pub(super) async fn rows(
     keep: RowDemand,
 ) -> Result<ResultRows, SqlError> {
     check_parameters(planned, context)?;
+    // The cursor of confined code would outlive its confinement, and could fail a later statement of another role.
+    let is_complete = keep == RowDemand::Cursor && context.facts.is_confined();
     let outer_bytes = context.memory_bytes();
     let mut cursor = Cursor::start_as(planned, context, !matches!(keep, RowDemand::All(_))).await?;
     let mut result = ResultRows { ty: cursor.fields().map(row_type), ..ResultRows::default() };
     let wanted = match keep {
+        _ if is_complete => usize::MAX,
         RowDemand::All(_) => usize::MAX,
         RowDemand::First(count) | RowDemand::Loop(count) => count,
         RowDemand::Cursor => 0,
     };
-    while result.rows.len() < wanted
-        && let Fetched::Rows(mut batch) = cursor.next(u64::MAX).await?
-    {
+    while result.rows.len() < wanted {
+        cursor.expect_rows(wanted - result.rows.len());
+        let Fetched::Rows(mut batch) = cursor.next(u64::MAX).await? else { break };
         batch.truncate(keep.rows_max() - result.rows.len());
         context.charge(bytes_of(&batch))?;
         result.rows.extend(batch);
@@ -72,7 +75,9 @@ pub(super) async fn rows(
         context.release(bytes_of(result.rows.make_contiguous()));
         let mut memory = KeptMemory::new(&context.facts.objects);
         memory.add(cursor.size_bytes().saturating_sub(outer_bytes))?;
-        let source = Some((cursor, Rc::clone(context)));
+        let mut context_memory = KeptMemory::new(&context.facts.objects);
+        context_memory.add(context.kept_bytes() + planned.bytes)?;
+        let source = Some((cursor, Rc::clone(context), context_memory));
         let state = QueryState { source, rows: Vec::new(), memory, outer_bytes };
         let query: Rc<dyn OpenQuery> = Rc::new(RunningQuery(Cell::new(Some(state))));
         context.open.routines.borrow_mut().add_query(&query);
@@ -85,8 +90,8 @@ pub(super) async fn rows(
 struct RunningQuery(Cell<Option<QueryState>>);
 
 struct QueryState {
-    /// The plan with the context of its statement, until it ends.
-    source: Option<(Cursor, Rc<ExecContext>)>,
+    /// The plan, the context of its statement and the memory of both, until it ends.
+    source: Option<(Cursor, Rc<ExecContext>, KeptMemory)>,
     /// The rows that are computed and not returned yet.
     rows: Vec<Row>,
     /// Accounts for these rows and for the operators.
@@ -96,15 +101,22 @@ struct QueryState {
 }
 
 impl QueryState {
-    /// Computes rows until there are `count`, or until the query ends.
-    async fn fill(&mut self, count: usize, reader: &ExecContext) -> Result<(), SqlError> {
+    /// Computes rows until there are `count`, or to the end. `None` means that the reader needs no rows, but only that end.
+    async fn fill(&mut self, count: Option<usize>, reader: &ExecContext) -> Result<(), SqlError> {
         let mut row_bytes = 0;
-        while self.rows.len() < count
-            && let Some((cursor, context)) = &mut self.source
+        while count.is_none_or(|count| self.rows.len() < count)
+            && let Some((cursor, context, _)) = &mut self.source
         {
             context.open.catalog().await?;
+            cursor.expect_rows(count.unwrap_or(usize::MAX) - self.rows.len());
             let fetched = cursor.next(u64::MAX).await;
-            reader.absorb(context)?;
+            // The query must not choose the search path of another role, or of code that has not asked for its rows.
+            if count.is_some() && reader.facts.user.oid == context.facts.user.oid {
+                reader.absorb(context)?;
+            } else {
+                reader.absorb_notices(context);
+                context.take_setting_changes();
+            }
             let operator_bytes = cursor.size_bytes().saturating_sub(self.outer_bytes);
             match fetched? {
                 Fetched::Rows(rows) => {
@@ -127,7 +139,7 @@ impl OpenQuery for RunningQuery {
                 let message = "cursor cannot be run";
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
             };
-            state.fill(count, reader).await?;
+            state.fill(Some(count), reader).await?;
             let rows = std::mem::take(&mut state.rows);
             self.0.set(Some(state));
             Ok(rows)
@@ -137,7 +149,7 @@ impl OpenQuery for RunningQuery {
     fn finish_reading<'a>(&'a self, reader: &'a ExecContext) -> Pending<'a, ()> {
         Box::pin(async move {
             if let Some(mut state) = self.0.take() {
-                state.fill(usize::MAX, reader).await?;
+                state.fill(None, reader).await?;
                 self.0.set(Some(state));
             }
             Ok(())

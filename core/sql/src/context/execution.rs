@@ -405,6 +405,12 @@ impl ExecContext {
         }
     }
 
+    /// Returns the memory that stays in use if this context outlives its statement, in bytes.
+    pub fn kept_bytes(&self) -> usize {
+        let values = self.parameters.iter().map(|value| size_of_val(value) + value.size_bytes());
+        size_of::<Self>() + values.sum::<usize>() + self.settings.borrow().changed_bytes()
+    }
+
     /// Continues with a security context that is derived from the present one.
     pub fn derive(&mut self, change: impl FnOnce(SecurityContext) -> SecurityContext) {
         let security = &mut self.settings.get_mut().security;

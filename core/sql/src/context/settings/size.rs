@@ -1,14 +1,21 @@
-//! The memory of the settings that a savepoint keeps.
+//! The memory of the settings that a savepoint or an open query keeps.
 
 use std::rc::Rc;
 
-use super::{SettingsMark, Values};
+use super::{SettingsMark, SettingsView, Values};
 
 impl SettingsMark {
     /// Returns the memory that this mark does not share with an earlier one, in bytes.
     pub fn bytes_beyond(&self, earlier: Option<&Self>) -> usize {
         let Some(earlier) = earlier else { return 0 };
         own_bytes(&self.now, &earlier.now) + own_bytes(&self.after_commit, &earlier.after_commit)
+    }
+}
+
+impl SettingsView {
+    /// Returns the memory that it does not share with the settings at the start of the session, in bytes.
+    pub fn changed_bytes(&self) -> usize {
+        own_bytes(&self.now, &self.initial) + self.security.size_bytes()
     }
 }
 

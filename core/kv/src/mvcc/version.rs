@@ -126,7 +126,7 @@ pub fn decode_owned(mut value: Bytes) -> Result<VersionValue, CodecError> {
 /// # Errors
 ///
 /// As [`decode`].
-#[inline]
+#[inline(always)]
 pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let mut reader = Reader::new(value);
     let flags = reader.u8()?;

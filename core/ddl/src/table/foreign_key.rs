@@ -109,7 +109,7 @@ pub(crate) async fn raise_versions(
     except: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    raise_all(vec![oid], except, context).await
+    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), context).await
 }
 
 /// Does the same for the tables that refer to keys which the statement has moved. Their earlier plans lock keys in the old storage.
@@ -118,7 +118,18 @@ pub(crate) async fn fence_referring(context: &ExecContext) -> Result<(), SqlErro
     for (table, index) in context.moved_keys.take() {
         all.extend(referring(&*context.open.catalog().await?, table, index));
     }
-    raise_all(all.into_iter().collect(), 0, context).await
+    if all.is_empty() {
+        return Ok(());
+    }
+
+    // Wait for their writers. Their definitions stay, so the pending events of this transaction do too.
+    let catalog = context.open.catalog().await?;
+    let tables = all.iter().filter_map(|oid| catalog.table_by_oid(*oid));
+    let parts = tables.flat_map(|table| catalog.partition_tree(table)).map(|part| part.id);
+    let ids = Vec::from_iter(parts.filter(|id| !context.open.is_new(*id)));
+    let mode = TableLockMode::ShareRowExclusive;
+    context.open.txn.lock_tables(&ids, mode, context.facts.wait).await?;
+    raise_all(all.into_iter().collect(), 0, None, context).await
 }
 
 /// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
@@ -172,13 +183,17 @@ async fn renew(locked: &Locked<TableDescriptor>, context: &ExecContext) -> Resul
     new_version::replace(context, locked, &new).await
 }
 
-async fn raise_all(mut open: Vec<u32>, except: u32, context: &ExecContext) -> Result<(), SqlError> {
+async fn raise_all(
+    mut open: Vec<u32>,
+    except: u32,
+    from: Option<TableLockMode>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     while let Some(oid) = open.pop() {
-        let Some(locked) =
-            lock::bind_against(context, TableLockMode::ShareRowExclusive, |catalog: &Catalog| {
-                Ok(catalog.table_by_oid(oid).cloned())
-            })
-            .await?
+        let Some(locked) = lock::bind_against(context, from, |catalog: &Catalog| {
+            Ok(catalog.table_by_oid(oid).cloned())
+        })
+        .await?
         else {
             continue;
         };

@@ -82,9 +82,6 @@ impl OpenTransaction {
         wait: LockWait,
         services: &Services,
     ) -> Result<(), SqlError> {
-        if self.replaced_table(tables).is_some() {
-            return Err(REPLACED.into());
-        }
         let has_snapshot = self.keeps_snapshot();
         let mode = tables.iter().find(|(table, _)| *table == first);
         let mode = mode.map_or(TableLockMode::RowExclusive, |(_, mode)| *mode);
@@ -98,7 +95,19 @@ impl OpenTransaction {
                 break;
             }
         }
-        self.see_newest_catalog(services).await
+        self.see_newest_catalog(services).await?;
+
+        // A write needs the new storage of its table, and so a later snapshot.
+        match self.replaced_table(tables) {
+            None => Ok(()),
+            Some(table) if tables.contains(&(table, TableLockMode::AccessShare)) => {
+                Err(REPLACED.into())
+            }
+            Some(_) => {
+                self.txn.renew_timestamp().await?;
+                self.renew_catalog(services).await
+            }
+        }
     }
 
     /// Waits for the schema change that [`closed_table`] finds, and reads the new catalog. The caller then plans again.

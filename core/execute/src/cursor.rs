@@ -118,6 +118,7 @@ impl Cursor {
                 match rows {
                     Some(rows) => cursor.held = rows.into(),
                     None if is_lazy => {
+                        context.nesting.held.begin_measuring();
                         let operator =
                             build_for_cursor(plan, cursor.demand.insert(RowCount::default()));
                         (cursor.operator, cursor.command) = (Some(operator), command);
@@ -175,7 +176,9 @@ impl Cursor {
     pub fn size_bytes(&self) -> usize {
         let context = &self.run.context;
         let rows = self.held.as_slices();
-        context.memory_bytes() + context.reserved_bytes.get() + bytes_of(rows.0) + bytes_of(rows.1)
+        let batch_bytes = if self.demand.is_some() { context.nesting.held.bytes() } else { 0 };
+        let row_bytes = bytes_of(rows.0) + bytes_of(rows.1);
+        context.memory_bytes() + context.reserved_bytes.get() + batch_bytes + row_bytes
     }
 
     /// Returns the columns of the result.

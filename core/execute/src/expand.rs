@@ -30,10 +30,13 @@ impl ExpandOp {
     async fn begin(&self, row: &Row, run: &PlanState) -> Result<Vec<Option<SetRows>>, SqlError> {
         let mut all = Vec::with_capacity(self.calls.len());
         let mut memory = RowMemory::default();
+        let mut kept_bytes = 0;
         for call in &self.calls {
             let args = run.values(&call.args, row).await?;
             // The function keeps its arguments, or the rows that it has made of them.
             memory.add(&args)?;
+            let arg_bytes = row_bytes(&args);
+            kept_bytes += arg_bytes;
             let Some(id) = call.function else {
                 all.push(Some(Box::new(std::iter::once(Ok(args))) as SetRows));
                 continue;
@@ -51,7 +54,10 @@ impl ExpandOp {
                     None => run.with(|context| functions::call_set(def, &args, context))?,
                 },
             ));
+            let count = all.iter().flatten().next_back().map_or(0, |rows| rows.size_hint().0);
+            kept_bytes += count.min(arg_bytes) * (size_of::<Row>() + size_of::<Datum>());
         }
+        run.context.nesting.held.note_batch(|| kept_bytes);
         Ok(all)
     }
 

@@ -383,7 +383,9 @@ fn bind_and_optimize(
     let bound = bind::bind(statement, hints, &names);
     let tables = names.tables.take();
     let bound = bound.map_err(|error| {
-        error.caused_by(ErrorCause::Unbound(named_locks(statement, &tables, &facts.catalog)))
+        let authority =
+            Authority { catalog: &facts.catalog, database: facts.database.oid, role: facts.role };
+        error.caused_by(ErrorCause::Unbound(named_locks(statement, &tables, authority)))
     })?;
     let plan = facts.optimize(bound, &names.needs.borrow());
     coverage::complete(&plan, &mut names.needs.borrow_mut())?;

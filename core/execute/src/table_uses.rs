@@ -4,12 +4,14 @@ use crate::coverage::parts_of;
 use shardforge_base::id::TableId;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{Statement, TriggerKind};
+use shardforge_planner::catalog::authorize::Authority;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::Access;
 use shardforge_planner::plan::ChangeSource;
 use shardforge_planner::plan::PhysicalPlan;
 use shardforge_planner::plan::{DeletePlan, InsertPlan, Plan, PlanRoot, TableScan, UpdatePlan};
+use shardforge_sql::context::authority::usable_path;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -114,11 +116,13 @@ pub(crate) fn locks(
 }
 
 /// Returns the locks of the relations that a statement has named before its binding failed. A change names its target first.
+/// A role gets no lock in a schema that it may not use.
 pub(crate) fn named_locks(
     statement: &Statement,
     named: &[u32],
-    catalog: &Catalog,
+    authority: Authority<'_>,
 ) -> Vec<(TableId, TableLockMode)> {
+    let catalog = authority.catalog;
     let changes_rows = matches!(
         statement,
         Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Merge(_)
@@ -126,7 +130,10 @@ pub(crate) fn named_locks(
     let first = if changes_rows { TableLockMode::RowExclusive } else { TableLockMode::AccessShare };
     let modes = std::iter::once(first).chain(std::iter::repeat(TableLockMode::AccessShare));
     let relations = named.iter().filter_map(|oid| catalog.relation_by_oid(*oid));
-    let locks = relations.zip(modes);
+    let is_usable = |relation: &Relation| {
+        !usable_path(&Rc::from([relation.schema().to_owned()]), authority).is_empty()
+    };
+    let locks = relations.zip(modes).filter(|(relation, _)| is_usable(relation));
     locks.flat_map(|(relation, mode)| relation.lock_ids().map(move |id| (id, mode))).collect()
 }
 

@@ -199,9 +199,14 @@ impl Session {
         let mut cursor = cursor.enter()?;
         loop {
             let next = cursor.next_rows(direction, output.count);
-            let rows = Self::guarded(&inbox, self.statement_expiry(), next).await?;
+            let rows = Self::guarded(&inbox, self.statement_expiry(), next).await;
+            // The settings that a query changes apply only to the role that has declared it.
+            let context = Rc::clone(cursor.context());
+            if context.facts.user.oid != self.role().oid {
+                context.take_setting_changes();
+            }
+            let rows = self.conclude(&context).and(rows)?;
             if rows.is_empty() {
-                self.drop_closed_cursors();
                 return Ok(());
             }
             self.pass(&cursor, rows, output).await?;

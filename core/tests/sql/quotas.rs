@@ -104,3 +104,20 @@ fn the_variables_of_open_cursors_count_for_their_session() {
         begin for i in 1..# loop c = null; x = x || i; open c for select 1; end loop; end $$; rollback";
     assert_eq!([2, 200].map(|count| run(&mut world, &ann, cursors, count)), ["ok", "53200"]);
 }
+
+#[test]
+fn the_batches_of_open_cursors_count_for_their_session() {
+    let (mut world, [_, ann, ..]) = start();
+    for query in [
+        "select length(t) + random() from (select repeat('y', 500000) || g t from generate_series(1, 9) g offset 0) wide",
+        "select unnest(array_fill(i, array[100000])), random()",
+    ] {
+        let cursors = format!(
+            "begin; do $$ declare c refcursor; r record; begin for i in 1..# loop c = null; open c for {query}; fetch c into r; end loop; end $$"
+        );
+        for (count, expected) in [(2, "ok"), (400, "53200")] {
+            assert_eq!(run(&mut world, &ann, &cursors, count), expected, "{query}");
+            world.query(&ann, "rollback");
+        }
+    }
+}

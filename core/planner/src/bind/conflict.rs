@@ -17,6 +17,7 @@ use crate::catalog::operator_class::OperatorClass;
 use super::statement::{BoundConflict, BoundConflictUpdate};
 
 use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use crate::catalog::index::BuildPhase;
 use crate::catalog::index::FIRST_EXPRESSION;
 use crate::catalog::stored::MentionKind;
 use crate::plan::LogicalPlan;
@@ -94,7 +95,7 @@ impl Binder<'_> {
                     .at(clause.position)
                     .hint("For example, ON CONFLICT (column_name)."));
             }
-            ConflictTarget::Any => chosen(table, |index| index.unique || index.constraint),
+            ConflictTarget::Any => enforced(table),
             ConflictTarget::Keys(keys, predicate) => {
                 self.indexes_on(table, keys, predicate.as_deref())?
             }
@@ -239,6 +240,18 @@ impl Binder<'_> {
             _ => Vec::new(), // no subqueries
         }
     }
+}
+
+/// Returns the positions of the indexes that refuse a row. A unique one that is being dropped still does.
+fn enforced(table: &TableDescriptor) -> Vec<usize> {
+    let is_enforced = |index: &IndexDescriptor| match index.options.build {
+        None => index.unique || index.constraint,
+        Some(build) => {
+            index.unique && build.phase == BuildPhase::Replaced && build.replaces.is_none()
+        }
+    };
+    let indexes = table.indexes.iter().enumerate();
+    indexes.filter(|(_, index)| is_enforced(index)).map(|(at, _)| at).collect()
 }
 
 /// Returns the positions of the wanted indexes. Skips the invalid ones, whose build has not finished.

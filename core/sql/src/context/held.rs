@@ -12,8 +12,8 @@ const STATE_BYTES_MAX: usize = 1 << 20;
 /// What one statement holds.
 #[derive(Default)]
 pub struct HeldMemory {
-    /// Whether batches are measured. Those of the outermost statement are not, because they exist only once.
-    is_nested: bool,
+    /// Whether batches are measured. Those of the outermost statement are not, unless it is a cursor.
+    is_nested: Cell<bool>,
     plan_bytes: Cell<usize>,
     /// The state of the operators that can spill.
     state_bytes: Cell<usize>,
@@ -26,11 +26,16 @@ pub struct HeldMemory {
 impl HeldMemory {
     /// Returns the value for a statement within another one.
     pub(super) fn nested() -> Self {
-        Self { is_nested: true, ..Self::default() }
+        Self { is_nested: Cell::new(true), ..Self::default() }
     }
 
     pub fn is_nested(&self) -> bool {
-        self.is_nested
+        self.is_nested.get()
+    }
+
+    /// Measures the batches from now on, because other statements will run while the operators keep them.
+    pub fn begin_measuring(&self) {
+        self.is_nested.set(true);
     }
 
     /// Counts a plan of this size, and the copies of its expressions in the operators.
@@ -46,7 +51,7 @@ impl HeldMemory {
     /// Counts a batch that the running operator has received or read.
     #[inline]
     pub fn note_batch(&self, bytes: impl FnOnce() -> usize) {
-        if self.is_nested {
+        if self.is_nested.get() {
             let mut batches = self.batches.borrow_mut();
             let depth = self.depth.get();
             if batches.len() <= depth {
@@ -65,7 +70,7 @@ impl HeldMemory {
     }
 
     /// Returns the estimated memory in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.plan_bytes.get() + self.state_bytes.get() + self.batches.borrow().iter().sum::<usize>()
     }
 }

@@ -145,7 +145,6 @@ async fn authorized(
         for element in &create.elements {
             let inner = Rc::new(schema::context_of(create, element, context).await?);
             Box::pin(authorized(element, &inner, Box::pin(perform(element, &inner)))).await?;
-            context.absorb_notices(&inner);
         }
     }
     Ok(tag)

@@ -292,9 +292,8 @@ pub(crate) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(),
     };
     writer.nesting.allows_writes.set(true);
     let result = context.services.routines.run_trigger(due, &writer).await;
-    match writer.facts.user.oid == context.facts.user.oid {
-        true => context.absorb(&writer)?,
-        false => context.absorb_notices(&writer),
+    if writer.facts.user.oid == context.facts.user.oid {
+        context.absorb(&writer)?;
     }
     result.map(drop)
 }

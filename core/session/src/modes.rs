@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, `variable.c` and `trigger.c`, including their error messages.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use crate::session::Session;
@@ -121,7 +122,7 @@ impl Session {
             modes.set_all(false);
             foreign_key::settle_deferred(&context, &modes).await
         };
-        let result = Self::guarded(&inbox, expiry, work).await;
+        let result = Self::guarded(&inbox, expiry, self.with_notices(pin!(work))).await;
         self.conclude(&context).and(result)
     }
 }

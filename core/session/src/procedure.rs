@@ -1,6 +1,7 @@
 //! The part of the session in routines: COMMIT and ROLLBACK in them, and the cursors that they return.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -82,7 +83,8 @@ impl Session {
                     .take()
                     .map_or(Poll::Pending, |request| Poll::Ready(Ok(Some(request)))),
             });
-            let request = Self::guarded(&inbox, self.statement_expiry(), next).await?;
+            let expiry = self.statement_expiry();
+            let request = Self::guarded(&inbox, expiry, self.with_notices(pin!(next))).await?;
             self.conclude(
                 request.as_ref().map_or(context, |(request_context, _)| &**request_context),
             )?;

@@ -28,8 +28,10 @@ pub(crate) struct Replies {
     row_ends: Vec<u32>,
     /// Whether rows are the result of a FunctionCall message.
     pub(crate) is_of_function: bool,
-    /// How often replies were passed to the sink.
+    /// The position of the first buffered reply.
     sent: u64,
+    /// Where the replies of the running attempt of a statement begin.
+    attempt: Option<Mark>,
 }
 
 impl Replies {
@@ -41,6 +43,7 @@ impl Replies {
             rows: Vec::new(),
             row_ends: Vec::new(),
             sent: 0,
+            attempt: None,
             is_of_function: false,
         }
     }
@@ -130,8 +133,23 @@ impl Replies {
         self.close_rows();
         if !self.pending.is_empty() {
             self.pending_bytes = 0;
-            self.sent += 1;
+            self.sent += self.pending.len() as u64;
             self.sink.send(std::mem::take(&mut self.pending));
+        }
+    }
+
+    /// Sends the buffered notices, and the replies of earlier statements. The other replies of the running attempt
+    /// stay in the buffer, so that it can be repeated.
+    pub(crate) fn flush_notices(&mut self) {
+        let Some(start) = self.attempt.and_then(|mark| self.index_of(mark)) else {
+            return self.flush();
+        };
+        let is_notice = |reply: &mut ClientReply| matches!(reply, ClientReply::Notice(..));
+        let mut replies = Vec::from_iter(self.pending.drain(..start));
+        replies.extend(self.pending.extract_if(.., is_notice));
+        self.sent += start as u64;
+        if !replies.is_empty() {
+            self.sink.send(replies);
         }
     }
 
@@ -175,24 +193,37 @@ impl Replies {
     }
 }
 
-/// A position in the buffered replies.
+/// A position in the replies of a session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Mark {
-    sent: u64,
-    pending: usize,
-}
+pub(crate) struct Mark(u64);
 
 impl Replies {
     /// Returns the current end of the buffer.
     pub(crate) fn mark(&mut self) -> Mark {
         self.close_rows();
-        Mark { sent: self.sent, pending: self.pending.len() }
+        Mark(self.sent + self.pending.len() as u64)
+    }
+
+    /// As [`Self::mark`], before an attempt of a statement.
+    pub(crate) fn begin_attempt(&mut self) -> Mark {
+        let mark = self.mark();
+        *self.attempt.insert(mark)
+    }
+
+    pub(crate) fn end_attempt(&mut self) {
+        self.attempt = None;
+    }
+
+    /// Returns the place of a mark in the buffer, or `None` if a reply after it was sent.
+    fn index_of(&self, mark: Mark) -> Option<usize> {
+        let index = usize::try_from(mark.0.checked_sub(self.sent)?).ok()?;
+        (index <= self.pending.len()).then_some(index)
     }
 
     /// Returns a hash of the rows since a mark and of a command tag. Returns `None` if some rows were already sent.
     pub(crate) fn digest(&mut self, mark: Mark, tag: &str) -> Option<u128> {
         self.close_rows();
-        let since = self.pending.get(mark.pending..).filter(|_| self.sent == mark.sent)?;
+        let since = &self.pending[self.index_of(mark)?..];
         Some(since.iter().fold(xxh3_128(tag.as_bytes()), |hash, reply| match reply {
             ClientReply::DataRows(rows) | ClientReply::FunctionResult(rows) => {
                 hash.rotate_left(1) ^ xxh3_128(&rows.bytes)
@@ -203,7 +234,7 @@ impl Replies {
 
     /// Whether no reply since a mark was sent.
     pub(crate) fn is_buffered(&self, mark: Mark) -> bool {
-        self.sent == mark.sent
+        self.index_of(mark).is_some()
     }
 
     /// Replaces the reply that follows a mark.
@@ -212,8 +243,8 @@ impl Replies {
     ///
     /// If it was sent or removed.
     pub(crate) fn replace(&mut self, mark: Mark, reply: ClientReply) {
-        assert!(self.is_buffered(mark), "a reply that was sent is replaced");
-        self.pending[mark.pending] = reply;
+        let index = self.index_of(mark).expect("a reply that was sent is replaced");
+        self.pending[index] = reply;
     }
 
     /// Creates a buffer whose replies are not sent.
@@ -223,11 +254,9 @@ impl Replies {
 
     /// Removes the replies since a mark. Returns `false` if some of them were already sent.
     pub(crate) fn rewind(&mut self, mark: Mark) -> bool {
-        if self.sent != mark.sent {
-            return false;
-        }
+        let Some(index) = self.index_of(mark) else { return false };
         self.close_rows();
-        self.pending.truncate(mark.pending);
+        self.pending.truncate(index);
         true
     }
 }

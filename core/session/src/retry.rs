@@ -1,4 +1,4 @@
-//! Repeats a statement after a conflict, as long as nothing was sent to the client.
+//! Repeats a statement after a conflict, as long as only notices were sent to the client.
 //!
 //! After each failure the session undoes the smallest part that allows another attempt:
 //!
@@ -42,7 +42,7 @@ impl Session {
         }
         let mut failures = Failures::default();
         loop {
-            let mark = self.replies.mark();
+            let mark = self.replies.begin_attempt();
             let (notifications, routines) = self.mark_notifications();
             let writes = self.write_count();
             let effects = self.effects();
@@ -60,6 +60,8 @@ impl Session {
                     result
                 }
             };
+            self.add_notices();
+            self.replies.end_attempt();
             let mut is_undone = false;
             if let Some(open) = undoable {
                 // If this fails, the transaction refuses all further statements.

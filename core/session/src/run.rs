@@ -1,6 +1,7 @@
 //! Runs one statement, including its transaction. Both query protocols use this module.
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 
 use crate::prepared::{Prepared, Work};
@@ -251,8 +252,9 @@ impl Session {
     ) -> Result<Cursor, SqlError> {
         let inbox = Rc::clone(&self.inbox);
         let expiry = self.statement_expiry();
-        let started = Self::guarded(&inbox, expiry, pin!(Cursor::start(planned, context))).await;
-        self.send_notices(context);
+        let work = pin!(Cursor::start(planned, context));
+        let started = Self::guarded(&inbox, expiry, self.with_notices(work)).await;
+        self.add_notices();
         started
     }
 
@@ -267,8 +269,9 @@ impl Session {
         let mut left = if rows_max == 0 { u64::MAX } else { rows_max };
         while 0 < left {
             let expiry = self.statement_expiry();
-            let next = Self::guarded(&inbox, expiry, pin!(cursor.next(left))).await;
-            self.send_notices(cursor.context());
+            let next =
+                Self::guarded(&inbox, expiry, self.with_notices(pin!(cursor.next(left)))).await;
+            self.add_notices();
             match next? {
                 Fetched::Rows(rows) => {
                     left -= u64::try_from(rows.len()).unwrap_or(left).min(left);
@@ -323,7 +326,7 @@ impl Session {
     /// Sends the notices of a statement, and adopts the settings that it has changed.
     pub(crate) fn conclude(&mut self, context: &ExecContext) -> Result<(), SqlError> {
         self.drop_closed_cursors();
-        self.send_notices(context);
+        self.add_notices();
         for change in context.take_setting_changes() {
             // The transaction of a single statement can still fail, too.
             if !context.facts.is_confined() {
@@ -333,10 +336,31 @@ impl Session {
         Ok(())
     }
 
-    fn send_notices(&mut self, context: &ExecContext) {
-        for (severity, notice) in context.take_notices() {
+    /// Runs the work of a statement, and sends its notices whenever it pauses or waits.
+    pub(crate) fn with_notices<'a, T>(
+        &'a mut self,
+        mut work: Pin<&'a mut (impl Future<Output = T> + ?Sized)>,
+    ) -> impl Future<Output = T> {
+        poll_fn(move |task| {
+            let polled = work.as_mut().poll(task);
+            if polled.is_pending() && !self.objects.notices.is_empty() && !self.replies.is_blocked()
+            {
+                self.add_notices();
+                self.replies.flush_notices();
+            }
+            polled
+        })
+    }
+
+    /// Moves the queued notices to the replies.
+    #[inline]
+    pub(crate) fn add_notices(&mut self) {
+        if self.objects.notices.is_empty() {
+            return;
+        }
+        self.has_notices = true;
+        for (severity, notice) in self.objects.notices.take() {
             self.tell(severity, notice);
-            self.has_notices = true;
         }
     }
 }

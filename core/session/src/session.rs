@@ -529,6 +529,7 @@ impl Session {
 
     /// Sends ReadyForQuery. Reports changed settings first.
     pub(crate) fn ready(&mut self) {
+        self.add_notices();
         self.report_settings();
         let status = self.transactions.status();
         self.activity.end(status, self.services.clock.now().wall);

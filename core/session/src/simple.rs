@@ -65,6 +65,7 @@ impl Session {
         self.audit_error(&error);
         self.objects.audit.pace_denials(&services).await;
         self.transactions.journal.end();
+        self.add_notices();
         let mut error = shown(error);
         self.observe_failure(&error);
 

@@ -320,7 +320,12 @@ impl Session {
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
         }
         let context = self.context(open, &Rc::from([]));
-        let result = ddl::run(statement, &context).await;
+        let mut work = Box::pin(ddl::run(statement, &context));
+        // A schema change keeps its notices, because a repeated one would send them again.
+        let result = match statement.may_end_transaction() {
+            true => self.with_notices(work.as_mut()).await,
+            false => work.await,
+        };
         self.conclude(&context)?;
         result
     }

@@ -88,3 +88,44 @@ fn a_handler_for_query_canceled_does_not_catch_a_termination() {
     assert!(replies_after_a_second(&mut world, &client).contains("57P01"));
     assert_eq!(world.query(&other, &format!("select count(*) {others}")), "0\nSELECT 1\n");
 }
+
+#[test]
+fn a_notice_arrives_before_its_statement_waits() {
+    let (mut world, holder, client) = start();
+    let function = "create function noisy(id int) returns int language plpgsql as $$
+        begin raise notice 'before'; update t set n = 2 where t.id = noisy.id; return 1; end $$";
+    world.query(&client, function);
+    for (sql, early) in [
+        ("select noisy(1)", ""),
+        ("do $$ begin perform noisy(1); end $$", ""),
+        ("select 7; do $$ begin perform noisy(1); end $$", "7\nSELECT 1\n"),
+    ] {
+        world.query(&holder, "begin; update t set n = 1 where id = 1");
+        assert_eq!(world.query(&client, sql), format!("{early}Notice 00000: before\n"), "{sql}");
+        world.query(&holder, "commit");
+        let rest = replies_after_a_second(&mut world, &client);
+        assert!(rest.ends_with("SELECT 1\n") || rest == "DO\n", "{sql}: {rest}");
+    }
+}
+
+#[test]
+fn a_statement_is_repeated_after_it_has_sent_a_notice() {
+    let (mut world, holder, client) = start();
+    world.query(&client, "set default_transaction_isolation = 'repeatable read'");
+    world.query(&client, "set transaction_retry = on");
+    world.query(&holder, "begin; update t set n = 1 where id = 1");
+    let block = "do $$ begin perform from t; raise notice 'before'; update t set n = n + 1 where id <= 2; end $$";
+    assert_eq!(world.query(&client, block), "Notice 00000: before\n");
+    world.query(&holder, "commit");
+    assert_eq!(replies_after_a_second(&mut world, &client), "Notice 00000: before\nDO\n");
+    assert_eq!(world.query(&client, "select n from t where id = 1"), "2\nSELECT 1\n");
+}
+
+#[test]
+fn a_loop_sends_more_notices_than_the_queue_holds() {
+    let (mut world, _, client) = start();
+    let block = "do $$ begin for i in 1..3000 loop raise notice '%', i; end loop; end $$";
+    let replies = world.query(&client, block) + &replies_after_a_second(&mut world, &client);
+    let notices = String::from_iter((1..=3_000).map(|number| format!("Notice 00000: {number}\n")));
+    assert_eq!(replies, notices + "DO\n");
+}

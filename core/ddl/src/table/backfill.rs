@@ -54,9 +54,7 @@ pub(crate) async fn table(
 ) -> Result<(), SqlError> {
     let owner = Box::new(context.as_owner(&*context.open.catalog().await?, old.owner));
     owner.nesting.allows_writes.set(context.nesting.allows_writes.get());
-    let result = fill_rows(&owner, old, new, filling).await;
-    context.absorb_notices(&owner);
-    result
+    fill_rows(&owner, old, new, filling).await
 }
 
 async fn fill_rows(

@@ -128,7 +128,5 @@ async fn fill(
         Some(_) => return Err(SqlError::serialization("The columns of the query have changed.")),
         None => table_as::plan(&Query::of_stored(table.oid), owners).await?,
     };
-    let count = table_as::fill(table, &plan, owners).await;
-    context.absorb_notices(owners);
-    count
+    table_as::fill(table, &plan, owners).await
 }

@@ -84,7 +84,6 @@ pub(crate) async fn alter(
         context.open.catalog_changed();
         context.pause_if_spent().await;
     }
-    context.absorb_notices(&owner);
     replace(
         &locked,
         &TypeDescriptor { shape: TypeShape::Domain(new), ..(*locked.value).clone() },

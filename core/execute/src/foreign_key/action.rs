@@ -86,7 +86,6 @@ pub(super) async fn perform(
         swap();
         run(link, removed, &owners).await?;
         swap();
-        context.absorb_notices(&owners);
     }
 
     // Each action records its table as in use, and each routine copies that list.

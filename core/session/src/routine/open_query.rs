@@ -114,7 +114,6 @@ impl QueryState {
             if count.is_some() && reader.facts.user.oid == context.facts.user.oid {
                 reader.absorb(context)?;
             } else {
-                reader.absorb_notices(context);
                 context.take_setting_changes();
             }
             let operator_bytes = cursor.size_bytes().saturating_sub(self.outer_bytes);

@@ -272,6 +272,9 @@ impl CallFrame {
         };
         // Only the client gets the message, because the server's log never contains values.
         self.context.notice(severity, error);
+        if self.context.facts.objects.notices.is_half_full() {
+            self.context.services.clock.pause().await;
+        }
         Ok(())
     }
 }

@@ -227,7 +227,7 @@ impl CallFrame {
         Err(SqlError::new(SqlState::new("2D000"), message))
     }
 
-    /// Passes the notices and changed settings to the session, and continues in the transaction that the session returns.
+    /// Passes the changed settings to the session, and continues in the transaction that the session returns.
     pub(super) async fn exchange(
         &mut self,
         control: Option<&TransactionControl>,

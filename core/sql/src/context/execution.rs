@@ -1,4 +1,4 @@
-//! Execution context of a statement: session data, memory accounting, notices and settings.
+//! Execution context of a statement: session data, memory accounting and settings.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -14,7 +14,6 @@ use super::settings::role::{authorize_change, is_for_superusers, is_role};
 use super::temporary::TemporaryObjects;
 use super::transaction::OpenTransaction;
 use super::volatile::SequenceMemory;
-use crate::protocol::NoticeSeverity;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Wall;
@@ -36,10 +35,6 @@ use shardforge_value::types::datetime::Zone;
 
 /// The least work of a function that waits, in rows.
 const WAIT_ROWS: usize = 10;
-/// Maximum number of notices of one statement.
-const NOTICES_MAX: usize = 1_000;
-/// Size of their texts above which large ones are dropped, in bytes. All are sent at once.
-const NOTICE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of calls of `set_config` in one statement.
 const SETTING_CHANGES_MAX: usize = 10_000;
 
@@ -115,9 +110,6 @@ pub struct ExecContext {
     pub named_roles: RefCell<Vec<u32>>,
     /// What a schema change has moved to new storage: the OID of a table, and that of one index or `None` for all.
     pub moved_keys: RefCell<Vec<(u32, Option<u32>)>>,
-    notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
-    /// The context in whose place this one runs the statement. It receives the notices.
-    pub(super) replaced: Option<Rc<Self>>,
     /// The last states of user-defined aggregates.
     pub aggregates: RefCell<Vec<super::kept_state::KeptState>>,
     /// The settings after the calls of `set_config` in this statement.
@@ -170,8 +162,6 @@ impl ExecContext {
             references: RefCell::default(),
             named_roles: RefCell::default(),
             moved_keys: RefCell::default(),
-            notices: RefCell::default(),
-            replaced: None,
             aggregates: RefCell::default(),
             settings,
             setting_changes: RefCell::default(),
@@ -183,44 +173,6 @@ impl ExecContext {
             has_long_expressions: Cell::new(false),
             nesting: Nesting::default(),
         }
-    }
-
-    /// Adds a notice. It is sent to the client at the end of the statement.
-    pub fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
-        let mut notices = self.notices().borrow_mut();
-        let notice = match &self.nesting.call {
-            Some(call) if !notice.is_traced && notices.len() < NOTICES_MAX => {
-                // The session has not adopted the settings of a running routine.
-                let level = self.settings().show("client_min_messages").unwrap_or_default();
-                if severity < NoticeSeverity::lowest_sent(&level) {
-                    return;
-                }
-                call.traced(notice)
-            }
-            _ => notice, // has its context
-        };
-        let bytes = notice.size_bytes();
-        let is_small = bytes <= NOTICE_BYTES_MAX / NOTICES_MAX;
-        if notices.len() < NOTICES_MAX
-            && (is_small
-                || bytes
-                    + notices
-                        .iter()
-                        .map(|(_, earlier_notice)| earlier_notice.size_bytes())
-                        .sum::<usize>()
-                    <= NOTICE_BYTES_MAX)
-            && self.charge(bytes).is_ok()
-        {
-            notices.push((severity, notice));
-        }
-    }
-
-    pub fn take_notices(&self) -> Vec<(NoticeSeverity, SqlError)> {
-        self.notices().take()
-    }
-
-    fn notices(&self) -> &RefCell<Vec<(NoticeSeverity, SqlError)>> {
-        &self.replaced.as_deref().unwrap_or(self).notices
     }
 
     /// Returns the current settings, with the changes of this statement.
@@ -420,9 +372,8 @@ impl ExecContext {
         self.usable_path.take();
     }
 
-    /// Takes over the notices of a child, and its changed settings unless it is confined code of another role.
+    /// Takes over the changed settings of a child, unless it is confined code of another role.
     pub fn absorb(&self, child: &Self) -> Result<(), SqlError> {
-        self.absorb_notices(child);
         if child.facts.compartment != self.facts.compartment
             || child.facts.is_confined() && child.facts.user.oid != self.facts.user.oid
         {
@@ -445,14 +396,6 @@ impl ExecContext {
         new.memory_bytes.set(self.memory_bytes());
         new.began = self.began;
         std::mem::replace(self, new)
-    }
-
-    /// Takes over the notices of a child.
-    pub fn absorb_notices(&self, child: &Self) {
-        child
-            .take_notices()
-            .into_iter()
-            .for_each(|(severity, notice)| self.notice(severity, notice));
     }
 
     /// Allows the routines that this statement calls to change rows.

@@ -23,6 +23,7 @@ pub mod large_object;
 pub mod large_object_calls;
 pub mod modes;
 pub mod nesting;
+pub mod notices;
 pub mod notify;
 pub mod objects;
 pub mod reader;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::audit::SessionAudit;
 use super::current_row::CursorTracking;
+use super::notices::NoticeQueue;
 use futures_util::future::LocalBoxFuture;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::heap::{HeapMeter, MemoryKind, RoleShare};
@@ -67,6 +68,7 @@ pub trait PortalCursor {
 #[derive(Debug, Default)]
 pub struct SessionObjects {
     pub audit: Rc<SessionAudit>,
+    pub notices: NoticeQueue,
     heap: Option<Arc<dyn HeapMeter>>,
     /// The OIDs of the indexes that the session builds after the commit of its statement.
     pub index_jobs: RefCell<Vec<u32>>,

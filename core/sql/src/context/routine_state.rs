@@ -26,7 +26,7 @@ const ENTRY_BYTES: usize = 128;
 /// The most rows that a cursor requests before it counts their memory.
 const READ_ROWS_MAX: usize = 1_024;
 
-/// The query of a FOR loop or of OPEN, while it may have further rows. `reader` receives the notices of its routines.
+/// The query of a FOR loop or of OPEN, while it may have further rows. `reader` receives the changed settings of its routines.
 pub trait OpenQuery {
     /// Returns the next rows: at least `count`, or fewer at the end. Fails with 55000 if the query is running or has failed.
     fn read<'a>(

@@ -91,7 +91,7 @@ pub trait Routines {
 /// Connects a procedure or DO block with the session that polls it. See `docs/decisions/0900-procedures-that-commit.md`.
 #[derive(Default)]
 pub struct TransactionControl {
-    /// A context with the notices and changes of settings so far, and the request.
+    /// A context with the changes of settings so far, and the request.
     pub request: Cell<Option<(Box<ExecContext>, TransactionRequest)>>,
     /// A context with the transaction and the settings after the request.
     pub reply: Cell<Option<Rc<ExecContext>>>,

@@ -178,13 +178,12 @@ impl ExecContext {
     }
 
     /// Returns a context that runs the statement of this one, confined to a role.
-    fn replaced_by(self: &Rc<Self>, catalog: &Catalog, role: u32) -> Rc<Self> {
+    fn replaced_by(&self, catalog: &Catalog, role: u32) -> Rc<Self> {
         let mut context = self.as_owner(catalog, role);
         context.derive(SecurityContext::standing_in);
         context.parameters = Rc::clone(&self.parameters);
         context.nesting.is_read_only = self.nesting.is_read_only;
         context.nesting.allows_writes.set(self.nesting.allows_writes.get());
-        context.replaced = Some(Rc::clone(self));
         Rc::new(context)
     }
 }

@@ -69,8 +69,7 @@ pub(crate) async fn create(
     let name = &extension.name;
     match rows::insert_described(&context.open.txn, &extension).await {
         Err(TxnError::Duplicate { .. }) => {
-            let message = format!("extension \"{name}\" already exists");
-            return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
+            return Err(names::taken_concurrently("pg_extension_name_index", "pg_extension", name));
         }
         other => other?,
     }

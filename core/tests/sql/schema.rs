@@ -111,7 +111,9 @@ fn one_of_two_creations_of_the_same_table_fails() {
     assert_eq!(world.query(&one, "commit"), "COMMIT\n");
     world.run();
     let output = render(&two.take());
-    assert_eq!(output, "ERROR 42P07: relation \"t\" already exists\n");
+    let start =
+        "ERROR 23505: duplicate key value violates unique constraint \"pg_type_typname_nsp_index\"";
+    assert!(output.starts_with(start), "{output}");
 }
 
 /// An index build writes versions without intents, which remain in the store after a rollback.

@@ -233,19 +233,50 @@ pub(crate) fn exists_already(name: &str) -> SqlError {
     SqlError::new(sqlstate::DUPLICATE_TABLE, message)
 }
 
-/// Reserves the name of a new relation. Fails with 42P07 if it is in use.
+/// Returns PostgreSQL's error for a name that a concurrent transaction has taken. Applications recognize it by the catalog's `index`.
+pub(crate) fn taken_concurrently(index: &str, table: &str, name: &str) -> SqlError {
+    let message = format!("duplicate key value violates unique constraint \"{index}\"");
+    SqlError::new(sqlstate::UNIQUE_VIOLATION, message)
+        .detail(format!("A concurrent transaction has created \"{name}\"."))
+        .constraint(table, index)
+}
+
+/// Reserves the name of a new relation. Fails with 42P07 if it is in use, and with 23505 if a concurrent transaction takes it.
 pub(crate) async fn claim(
     context: &ExecContext,
     schema: &str,
     name: &str,
     oid: u32,
 ) -> Result<(), SqlError> {
-    let key = relation_key(context.facts.database.oid, schema, name);
+    let database = context.facts.database.oid;
+    let key = relation_key(database, schema, name);
+    let is_own = context.open.txn.has_buffered(&key);
     let row = oid.to_be_bytes().to_vec().into();
     match rows::insert(&context.open.txn, SystemTable::RelationNames, key, row).await {
-        Err(TxnError::Duplicate { .. }) => Err(exists_already(name)),
+        Err(TxnError::Duplicate { .. }) if is_own => Err(exists_already(name)),
+        Err(TxnError::Duplicate { .. }) => {
+            Err(match context.open.catalog().await?.relation(database, &[], Some(schema), name) {
+                Some(_) => exists_already(name),
+                None => taken_concurrently("pg_class_relname_nsp_index", "pg_class", name),
+            })
+        }
         other => Ok(other?),
     }
+}
+
+/// As [`claim`], for a table or a view. PostgreSQL stores its row type first.
+pub(crate) async fn claim_with_type(
+    context: &ExecContext,
+    schema: &str,
+    name: &str,
+    oid: u32,
+) -> Result<(), SqlError> {
+    claim(context, schema, name, oid).await.map_err(|error| match error.state {
+        sqlstate::UNIQUE_VIOLATION => {
+            taken_concurrently("pg_type_typname_nsp_index", "pg_type", name)
+        }
+        _ => error,
+    })
 }
 
 /// Removes the name of a relation.

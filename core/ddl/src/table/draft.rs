@@ -400,7 +400,8 @@ impl<'a> Draft<'a> {
         for column in &self.table.columns {
             names::hold_type(context, column.user_type()).await?;
         }
-        names::claim(context, &self.table.schema, &self.table.name, self.table.oid).await?;
+        names::claim_with_type(context, &self.table.schema, &self.table.name, self.table.oid)
+            .await?;
         if !shardforge_sql::context::temporary::is_temporary(&self.table.schema) {
             context.open.note_publications(&context.facts.database, context.facts.wait).await?;
         }

@@ -90,7 +90,7 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
         None => {
             view.oid = context.new_number().await?;
             names::hold_schema(context, &view.schema).await?;
-            names::claim(context, &view.schema, &view.name, view.oid).await?;
+            names::claim_with_type(context, &view.schema, &view.name, view.oid).await?;
             rows::insert_described(&context.open.txn, &view).await?;
         }
     }

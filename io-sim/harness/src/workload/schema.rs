@@ -384,7 +384,8 @@ impl Work for Builder {
     /// Two builders may change the same table, so that one needs what the other has dropped or already created.
     /// If both create the same name at once, the duplicate is in the catalog, as in PostgreSQL.
     fn allows(&self, error: &SqlError) -> bool {
-        let in_catalog = error.state == sqlstate::UNIQUE_VIOLATION && error.constraint.is_none();
+        let in_catalog = error.state == sqlstate::UNIQUE_VIOLATION
+            && error.constraint.as_ref().is_none_or(|name| name.starts_with("pg_"));
         in_catalog
             || is_about_c(error)
             || [

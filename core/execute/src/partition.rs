@@ -6,7 +6,7 @@ pub use parts::access_in;
 pub(crate) use parts::{changed_in_use, holder, stores};
 
 use crate::constraints;
-use shardforge_base::auth::privilege::Rights;
+use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 use shardforge_planner::catalog::descriptor::IndexColumn;
@@ -36,6 +36,13 @@ pub(crate) async fn destination(
         let part = catalog.table_by_oid(oid).ok_or_else(changed_in_use)?;
         if part.is_reordered() {
             row = part.row_from(&access.descriptor, &row).into();
+        }
+        // A partition that was attached during the statement has narrowed the default one.
+        let table = &access.descriptor;
+        if table.routing().and_then(Partitioning::default_part) == Some(oid)
+            && catalog.table_by_oid(table.oid).is_some_and(|newest| newest.version != table.version)
+        {
+            Box::pin(check_within(part, privilege::INSERT, &row, context)).await?;
         }
         access = access_in(&catalog, part);
     }

@@ -3,6 +3,7 @@
 //! # Invariants
 //!
 //! * A table gets a fence before its bound narrows or its rows are checked. So no writer with the old bounds commits later.
+//! * ATTACH runs beside the readers and writers of the table. Those with its old descriptor do not see the new partition.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,6 +14,7 @@ use crate::table::change::TableChange;
 use crate::table::check::CheckDraft;
 use crate::table::{foreign_key, inherit, new_version, partition_bound, partition_rules};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::constraints;
 use shardforge_execute::foreign_key::settle_table;
 use shardforge_execute::partition::{access_in, is_within};
@@ -28,12 +30,24 @@ use shardforge_sql::store::rows::Locked;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
+/// The lock of a table that gets a partition. The callers that need a stronger one have taken it.
+const PARENT_MODE: TableLockMode = TableLockMode::ShareUpdateExclusive;
+
 /// Locks a table again after a change of this statement.
 pub(crate) async fn lock_again(
     oid: u32,
     context: &ExecContext,
 ) -> Result<Locked<TableDescriptor>, SqlError> {
-    lock::table(context, oid).await?.ok_or_else(|| {
+    lock_in(TableLockMode::AccessExclusive, oid, context).await
+}
+
+async fn lock_in(
+    mode: TableLockMode,
+    oid: u32,
+    context: &ExecContext,
+) -> Result<Locked<TableDescriptor>, SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+    lock::bind_against(context, mode, find).await?.ok_or_else(|| {
         TxnError::Serialization("a table was dropped after its lock was lost").into()
     })
 }
@@ -43,7 +57,7 @@ async fn change_parts(
     context: &ExecContext,
     change: impl FnOnce(&mut Partitioning),
 ) -> Result<(), SqlError> {
-    let locked = lock_again(table, context).await?;
+    let locked = lock_in(PARENT_MODE, table, context).await?;
     let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
     if let Some(partitioning) = &mut new.partitioning {
         change(partitioning);
@@ -57,7 +71,9 @@ pub(crate) async fn alter(
     action: &AlterTableAction,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let parent = lock::named_table(context, table).await?.value;
+    let is_attach = matches!(action, AlterTableAction::Attach(..));
+    let mode = if is_attach { PARENT_MODE } else { TableLockMode::AccessExclusive };
+    let parent = lock::named_table_in(context, table, mode).await?.value;
     let unready =
         |message: &str| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     match action {
@@ -116,7 +132,7 @@ pub(crate) async fn attach(
     bound: &ast::WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let parent = lock_again(parent, context).await?.value;
+    let parent = lock_in(PARENT_MODE, parent, context).await?.value;
     let table = lock_again(table, context).await?.value;
     let Some(routing) = parent.routing() else {
         return Err(SqlError::new(
@@ -128,6 +144,9 @@ pub(crate) async fn attach(
     partition_rules::check_attachable(&table, &parent, &PlanFacts::of(context).await?)?;
     let bound = partition_bound::bound(&parent, routing, &table.name, bound, context).await?;
     let default = routing.default_part();
+    if let Some(default) = default {
+        lock_again(default, context).await?;
+    }
     for oid in parent.foreign_keys.iter().map(|key| key.table).chain(default).chain([table.oid]) {
         foreign_key::raise_versions(oid, 0, context).await?;
     }
@@ -150,7 +169,7 @@ pub(crate) async fn link(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     change_parts(parent, context, |partitioning| partitioning.add(table, bound)).await?;
-    let parent = lock_again(parent, context).await?.value;
+    let parent = lock_in(PARENT_MODE, parent, context).await?.value;
     let mut change = TableChange::new(context, lock_again(table, context).await?);
     inherit::add_copies(&mut change, &parent, |_| true).await?;
     change.finish().await

@@ -40,7 +40,8 @@ impl Transaction {
     }
 
     /// Checks that no table that the transaction reads has lost its storage, an index or a column up to a grant. Later writers
-    /// do not change these, so a refresh would not find their writes. Call it if the grant has another catalog version.
+    /// do not change these, so a refresh would not find their writes. The same holds for the rows of a new partition.
+    /// Call it if the grant has another catalog version.
     pub(super) async fn check_read_tables(&self, grant: Grant) -> Result<(), TxnError> {
         let (tables, old) = {
             let state = self.state.borrow();
@@ -61,7 +62,9 @@ impl Transaction {
             });
             (tables, Grant { first: state.at, catalog_version: state.catalog_version })
         };
-        let is_needed = self.options.isolation != Isolation::ReadCommitted && !tables.is_empty();
+        let locked = Vec::from_iter(self.table_uses().into_iter().map(|(table, _)| table));
+        let is_needed = self.options.isolation != Isolation::ReadCommitted
+            && !(tables.is_empty() && locked.is_empty());
         let Some(definitions) = self.source.definitions.get().filter(|_| is_needed) else {
             return Ok(());
         };
@@ -77,7 +80,7 @@ impl Transaction {
             reader.begin_at(grant);
             reader
         });
-        match definitions.are_kept(&tables, &snapshots).await? {
+        match definitions.are_kept(&tables, &locked, &snapshots).await? {
             true => Ok(()),
             false => {
                 Err(TxnError::Serialization("the definition of a table that was read changed"))

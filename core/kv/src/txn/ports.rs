@@ -29,10 +29,12 @@ pub enum CallError {
 
 /// Compares the definitions of tables, which only the layer of SQL can decode.
 pub trait TableDefinitions {
-    /// Whether tables have kept their storage, indexes and columns from the first snapshot to the second one.
+    /// Whether tables have kept their storage, indexes and columns from the first snapshot to the second one,
+    /// and the `locked` ones their partitions.
     fn are_kept<'a>(
         &'a self,
         tables: &'a BTreeSet<TableId>,
+        locked: &'a [TableId],
         snapshots: &'a [Transaction; 2],
     ) -> LocalBoxFuture<'a, Result<bool, TxnError>>;
 }

@@ -13,6 +13,7 @@ use shardforge_kv::txn::ports::TableDefinitions;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, TxnOptions};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// Holds the newest snapshot that was read.
@@ -107,6 +108,7 @@ impl TableDefinitions for CatalogCache {
     fn are_kept<'a>(
         &'a self,
         tables: &'a BTreeSet<TableId>,
+        locked: &'a [TableId],
         [before, after]: &'a [Transaction; 2],
     ) -> LocalBoxFuture<'a, Result<bool, TxnError>> {
         Box::pin(async move {
@@ -116,6 +118,12 @@ impl TableDefinitions for CatalogCache {
                 Some(catalog) => catalog,
                 None => self.of(before).await?,
             };
+            let has_other_partitions = |old: &Rc<TableDescriptor>| {
+                after.table_of_rows(old.id).is_some_and(|new| old.partitions() != new.partitions())
+            };
+            if locked.iter().filter_map(|id| before.table_of_rows(*id)).any(has_other_partitions) {
+                return Ok(false);
+            }
             Ok(tables.iter().filter_map(|id| before.table_of_rows(*id)).all(|old| {
                 after.table_of_rows(old.id).is_some_and(|new| {
                     let has_index = |id| new.indexes.iter().any(|new_index| new_index.id == id);

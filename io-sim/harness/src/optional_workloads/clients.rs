@@ -239,7 +239,11 @@ impl Extra {
             Self::Changes => {
                 changes::clients(setting.scripted(first, changes::transaction), setting)
             }
-            Self::Partitions => setting.scripted(first, partitions::transaction),
+            Self::Partitions => {
+                let client =
+                    |_| ScriptedClient::allowing(partitions::transaction, partitions::ERRORS);
+                setting.numbered(first, (0..4).map(client))
+            }
             Self::Stamps => setting.scripted(first, stamps::transaction),
             Self::Definitions => setting.scripted(first, definitions::transaction),
             Self::Templates => vec![Box::new(TemplatesClient::new(setting))],

@@ -1,6 +1,7 @@
 //! Parcels with large values move between nested partitions, while partitions come and go. Labels follow them by a foreign key.
 
 use super::scripted::once;
+use shardforge_core::base::error::{SqlState, sqlstate};
 use shardforge_core::base::rng::Rng;
 
 /// The body of a row is its number of changes, repeated. Two of three bodies are large.
@@ -24,7 +25,18 @@ const TOGGLE: &str = "DO $$ BEGIN
     LOCK parcels;
     IF to_regclass('far_parcels') IS NULL THEN CREATE TABLE far_parcels PARTITION OF parcels FOR VALUES FROM (3) TO (4);
     ELSE ALTER TABLE parcels DETACH PARTITION far_parcels; DROP TABLE far_parcels; END IF;
-    EXCEPTION WHEN check_violation OR foreign_key_violation OR duplicate_table OR undefined_table THEN NULL; END $$";
+    EXCEPTION WHEN check_violation OR foreign_key_violation OR duplicate_table OR unique_violation OR undefined_table THEN NULL; END $$";
+
+/// Adds that partition beside the readers and writers of the table.
+const ATTACH: &str = "DO $$ BEGIN
+    LOCK ONLY parcels IN SHARE UPDATE EXCLUSIVE MODE;
+    IF to_regclass('far_parcels') IS NULL THEN
+        CREATE TABLE far_parcels (LIKE parcels); ALTER TABLE parcels ATTACH PARTITION far_parcels FOR VALUES FROM (3) TO (4);
+    END IF;
+    EXCEPTION WHEN check_violation OR duplicate_table OR unique_violation THEN NULL; END $$";
+
+/// The error of a row that has reached the default partition during an ATTACH.
+pub const ERRORS: &[SqlState] = &[sqlstate::CHECK_VIOLATION];
 
 /// The queries that must return no rows.
 pub const AUDITS: [&str; 5] = [
@@ -42,8 +54,8 @@ pub fn schema() -> Vec<String> {
 
 /// Draws a transaction.
 pub fn transaction(rng: &mut Rng) -> Vec<String> {
-    if rng.chance(0.05) {
-        vec![TOGGLE.to_owned()]
+    if rng.chance(0.08) {
+        vec![if rng.chance(0.5) { TOGGLE } else { ATTACH }.to_owned()]
     } else {
         (0..=rng.below(2)).map(|_| statement(rng)).collect()
     }

@@ -6,4 +6,4 @@ if [[ $(psql --version) != *") 15."* ]]; then
     echo "skipped: the specs need the isolationtester of PostgreSQL 15"
     exit
 fi
-scripts/launcher.sh 1 scripts/conformance/isolation.py "$@"
+SHARDFORGE_SQL_MAX_PREPARED_TRANSACTIONS=10 scripts/launcher.sh 1 scripts/conformance/isolation.py "$@"

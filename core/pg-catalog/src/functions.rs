@@ -73,6 +73,7 @@ implementations! {
     pg_get_replica_identity_index(6120) => publications::identity_index(_);
     pg_notify(3036) => server::notify(_, _);
     pg_listening_channels(3035) => server::listening_channels();
+    pg_notification_queue_usage(3296) => server::queue_usage();
     pg_ls_waldir(3354) => telemetry::log_segments();
 
     current_setting(2077 | 3294) => paths::current_setting(_, _);

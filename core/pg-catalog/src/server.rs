@@ -51,6 +51,13 @@ pub(crate) fn listening_channels(context: &ExecContext) -> Outcome {
     Ok(Datum::array(DataType::Text, channels.iter().map(|name| Datum::text(name)).collect()))
 }
 
+/// Returns how full the fullest queue of a listener at this node is.
+pub(crate) fn queue_usage(context: &ExecContext) -> Outcome {
+    let sessions = context.services.common.sessions.lock();
+    let queues = sessions.by_process.values().filter_map(|session| session.queue_usage.as_ref());
+    Ok(Datum::Float8(queues.map(|usage| usage.fraction()).fold(0.0, f64::max)))
+}
+
 pub(crate) fn notify(
     context: &ExecContext,
     channel: Option<&str>,

@@ -197,8 +197,16 @@ impl Instance {
         let secret = (self.services.random() >> 32) as u32;
         let cell = self.services.source.cells.me();
         let progress = (0, 0);
-        list.by_process
-            .insert(process, ListedSession { cell, role, database: database.to_owned(), progress });
+        list.by_process.insert(
+            process,
+            ListedSession {
+                cell,
+                role,
+                database: database.to_owned(),
+                progress,
+                queue_usage: None,
+            },
+        );
         self.connected.borrow_mut().insert(process, handle.clone());
         let client = ClientInfo {
             role,

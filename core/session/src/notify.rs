@@ -132,6 +132,10 @@ impl Session {
         let mut prepared = Preparation::default();
         // First, so that the session receives the notifications of this transaction.
         if listens {
+            let sessions = &self.services.common.sessions;
+            if let Some(listed) = sessions.lock().by_process.get_mut(&self.process) {
+                listed.queue_usage = Some(self.listener.usage.clone());
+            }
             let database = self.database.oid;
             prepared.start = notifier.join(self.process, database, &self.listener).await?;
         }

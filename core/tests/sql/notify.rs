@@ -218,3 +218,15 @@ fn a_handler_undoes_the_notifications_of_its_block() {
     world.query(&client, create);
     assert_eq!(world.query(&client, "select undone()"), "1\nSELECT 1\n");
 }
+
+#[test]
+fn the_usage_is_that_of_the_fullest_queue() {
+    let (mut world, listener, other) = world();
+    let usage = "select pg_notification_queue_usage() * 65536";
+    world.query(&listener, "listen a");
+    world.query(&listener, "begin");
+    world.query(&other, "select pg_notify('a', n::text) from generate_series(1, 3) n");
+    assert_eq!(world.query(&other, usage), "3\nSELECT 1\n");
+    world.query(&listener, "commit");
+    assert_eq!(world.query(&other, usage), "0\nSELECT 1\n");
+}

@@ -12,6 +12,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use crate::replica::sequencer::{ListenStart, Notification, NotificationBatch, No
 use crate::step::event::Event;
 use shardforge_base::id::{SYSTEM_SHARD, TxnId};
 use shardforge_base::limit;
+use shardforge_base::sync::SharedCounter;
 use shardforge_base::timestamp::Timestamp;
 
 /// Maximum number of notifications that wait for one session. A session that exceeds it is disconnected.
@@ -34,12 +36,25 @@ const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of reports that wait for the log.
 const REPORTS_MAX: usize = 100;
 
+/// How full the queue of a listener is. Other cells can read it.
+#[derive(Clone, Debug, Default)]
+pub struct QueueUsage(Arc<SharedCounter>);
+
+impl QueueUsage {
+    /// Returns the used share of the nearer limit, from 0 to 1.
+    pub fn fraction(&self) -> f64 {
+        f64::from_bits(self.0.get())
+    }
+}
+
 /// The channels of a session, and the notifications that its client has not received yet.
 #[derive(Debug, Default)]
 pub struct Listener {
     channels: RefCell<BTreeMap<String, Rc<ListenStart>>>,
     queue: RefCell<VecDeque<(u32, Rc<Notification>)>>,
     bytes: Cell<usize>,
+    /// How full the queue is.
+    pub usage: QueueUsage,
     is_full: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
@@ -87,12 +102,20 @@ impl Listener {
             self.bytes.get() == self.queue.borrow().iter().map(|queued| bytes(&queued.1)).sum(),
             "a queue of notifications has another size"
         );
+        self.publish_usage(self.queue.borrow().len());
+    }
+
+    fn publish_usage(&self, count: usize) {
+        let of_count = count as f64 / QUEUED_MAX as f64;
+        let of_bytes = self.bytes.get() as f64 / QUEUED_BYTES_MAX as f64;
+        self.usage.0.set(of_count.max(of_bytes).min(1.0).to_bits());
     }
 
     /// Removes and returns the next notification, with the process number of the session that has sent it.
     pub fn take(&self) -> Option<(u32, Rc<Notification>)> {
         let next = self.queue.borrow_mut().pop_front()?;
         self.bytes.set(self.bytes.get() - bytes(&next.1));
+        self.publish_usage(self.queue.borrow().len());
         Some(next)
     }
 
@@ -122,6 +145,7 @@ impl Listener {
         } else {
             self.bytes.set(self.bytes.get() + bytes(notification));
             queue.push_back((process, Rc::clone(notification)));
+            self.publish_usage(queue.len());
         }
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();

@@ -12,6 +12,7 @@ use shardforge_base::auth::origin::FailedLogins;
 use shardforge_base::id::CellId;
 use shardforge_base::sync::{SharedCounter, ShortLock};
 use shardforge_base::time::{Mono, Wall};
+use shardforge_kv::txn::notify::QueueUsage;
 use shardforge_planner::catalog::statistics::StatisticsCache;
 
 /// A session of any cell.
@@ -22,6 +23,8 @@ pub struct ListedSession {
     pub database: String,
     /// The OID of the object that it builds, and the number of rows that are done.
     pub progress: (u32, i64),
+    /// The notifications that wait for it, if it has listened.
+    pub queue_usage: Option<QueueUsage>,
 }
 
 /// The sessions of a node that have completed their start-up.

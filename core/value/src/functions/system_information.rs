@@ -138,6 +138,7 @@ declarations! {
     #[sql(2083 pg_opclass_is_visible(OID) -> BOOL, Stable)]
     #[sql(2082 pg_operator_is_visible(OID) -> BOOL, Stable)]
     #[sql(3829 pg_opfamily_is_visible(OID) -> BOOL, Stable)]
+    #[sql(3296 pg_notification_queue_usage() -> FLOAT8, Volatile)]
     #[sql(2560 pg_postmaster_start_time() -> TIMESTAMPTZ, Stable)]
     #[sql(6121 pg_relation_is_publishable(REGCLASS) -> BOOL, Stable)]
     #[sql(3842 pg_relation_is_updatable(REGCLASS, BOOL) -> INT4, Stable)]

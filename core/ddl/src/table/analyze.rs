@@ -207,9 +207,14 @@ pub(crate) async fn maintain(
 ) -> Result<(), SqlError> {
     let open = &context.open;
     for (table, is_named) in permitted(statement, verb, context).await? {
-        // VACUUM alone does nothing in a single table, so it releases the lock at once.
+        // VACUUM alone renews only existing statistics, and releases the lock before the next table.
         let savepoint = (!statement.analyze).then(|| open.set_inner_savepoint());
         let obstacle = lock_for(statement, &table, context).await?;
+        let has_statistics = context.services.common.statistics.analyzed(table.oid).is_some();
+        let statistics = match obstacle.is_none() && (statement.analyze || has_statistics) {
+            true => read_table(table.oid, context).await?,
+            false => None,
+        };
         if let Some(savepoint) = savepoint {
             open.roll_back_to(savepoint.number, &context.services).await?;
             open.release_inner_savepoint(savepoint);
@@ -226,8 +231,11 @@ pub(crate) async fn maintain(
                 format!("{}ing \"{}.{}\"", verb.trim_end_matches('e'), table.schema, table.name);
             context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));
         }
+        let Some(statistics) = statistics else { continue };
+        store(statistics, context).await?;
         if statement.analyze {
-            analyze(table.oid, context).await?;
+            let now = context.services.clock.now().wall;
+            context.services.common.statistics.count_analysis(table.oid, false, now);
         }
     }
     Ok(())
@@ -254,24 +262,26 @@ async fn lock_for(
     Ok(is_gone.then_some((sqlstate::UNDEFINED_TABLE, "relation no longer exists")))
 }
 
-/// Analyzes the table with an OID. A partitioned table has no statistics of its own.
-async fn analyze(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
+/// Computes the statistics of the table with an OID. A partitioned table has none of its own.
+async fn read_table(oid: u32, context: &ExecContext) -> Result<Option<TableStatistics>, SqlError> {
     let table = lock::used_oid(context, oid, TableLockMode::AccessShare).await?;
-    let Some(table) = table.filter(|table| table.routing().is_none()) else { return Ok(()) };
-    let statistics =
-        collect(&context.services, &context.open.txn, &*context.open.catalog().await?, &table)
-            .await?;
+    let Some(table) = table.filter(|table| table.routing().is_none()) else { return Ok(None) };
+    let catalog = context.open.catalog().await?;
+    collect(&context.services, &context.open.txn, &catalog, &table).await.map(Some)
+}
+
+/// Writes statistics that a statement has computed, and lets this node use them.
+async fn store(statistics: TableStatistics, context: &ExecContext) -> Result<(), SqlError> {
     if context.open.check_writable("ANALYZE").is_ok() {
         save_statistics(&statistics, &context.open.txn).await?;
     }
     // The analysis has seen the changes of this transaction, so its commit must not add them again.
     let known = &context.services.common.statistics;
     let mut changed = context.open.changed_rows.borrow_mut();
-    if let Some(at) = changed.iter().position(|(oid, _)| *oid == table.oid) {
-        known.count(table.oid, changed.remove(at).1);
+    if let Some(at) = changed.iter().position(|(oid, _)| *oid == statistics.table) {
+        known.count(statistics.table, changed.remove(at).1);
     }
     known.put(statistics);
-    known.count_analysis(table.oid, false, context.services.clock.now().wall);
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use shardforge_execute::cursor;
 use shardforge_execute::planned::{self, PlanFacts};
 use shardforge_execute::run::Pending;
 use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::ast::{
     Expr, GrantTarget, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem,
     Statement, Vacuum,
@@ -114,6 +115,10 @@ async fn authorized(
     work: Pending<'_, String>,
 ) -> Result<String, SqlError> {
     let before = context.open.catalog().await?;
+    if context.open.isolation == Isolation::RepeatableRead {
+        // As at READ COMMITTED, locks protect the definitions that earlier statements have used.
+        context.open.txn.forget_catalog_reads();
+    }
     context.note_definition(&before, may_restrict(statement));
     authorize::authorize(statement, context, &before)?;
     let performed = work.await;

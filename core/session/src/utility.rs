@@ -295,6 +295,7 @@ impl Session {
             }
             Statement::Copy(copy) => self.copy(copy, open).await?,
             Statement::SetConstraints { names, deferred } => {
+                open.postpone_snapshot();
                 self.set_constraints(names, *deferred, open).await?
             }
             Statement::Prepare(prepare) => self.prepare_by_name(prepare, request, open).await?,
@@ -303,6 +304,7 @@ impl Session {
                 return self.execute_by_name(name, args, open, request).await;
             }
             Statement::Listen(_) | Statement::Unlisten(_) | Statement::Notify { .. } => {
+                open.postpone_snapshot();
                 self.notify(statement, open)?
             }
             other => self.change_schema(other, open).await?,

@@ -142,7 +142,12 @@ pub(crate) async fn bind_all<D: Lockable>(
             now.table().is_some() && held.value.table() == now.table()
                 || held.value.encode() == now.encode()
         };
-        if now.is_empty() || locked.len() == now.len() && locked.iter().zip(&now).all(is_same) {
+        // A table that has got new storage during the wait has another lock.
+        let storage = |object: &Rc<D>| object.table().map(|table| table.id);
+        let is_held = found.iter().map(storage).eq(now.iter().map(storage))
+            && locked.len() == now.len()
+            && locked.iter().zip(&now).all(is_same);
+        if now.is_empty() || is_held {
             return Ok(locked
                 .into_iter()
                 .zip(now)

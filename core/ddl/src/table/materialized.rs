@@ -79,6 +79,22 @@ pub(crate) async fn refresh(
     concurrently: bool,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
+    // The query reads the snapshot of the transaction, which the locks must not move.
+    let emptied = Box::pin(empty(name, with_data, concurrently, context));
+    let table = context.open.beside_snapshot(&context.services, emptied).await?;
+    if with_data {
+        fill(&Rc::new(table), None, context).await?;
+    }
+    Ok(())
+}
+
+/// Locks a materialized view, and returns its descriptor with new storage.
+async fn empty(
+    name: &ObjectName,
+    with_data: bool,
+    concurrently: bool,
+    context: &ExecContext,
+) -> Result<TableDescriptor, SqlError> {
     let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
     let mode = if concurrently { TableLockMode::Exclusive } else { TableLockMode::AccessExclusive };
     let locked =
@@ -106,10 +122,7 @@ pub(crate) async fn refresh(
     (new.id, new.version) = (TableId(context.new_number().await?), new.version + 1);
     context.open.made_table(new.id);
     new_version::replace(context, &locked, &new).await?;
-    if with_data {
-        fill(&Rc::new(new), None, context).await?;
-    }
-    Ok(())
+    Ok(new)
 }
 
 async fn fill(

@@ -280,6 +280,9 @@ async fn detach(
         ));
     }
 
+    // A weaker lock first would deadlock with a reader of the partition that begins to write.
+    lock_again(part.oid, context).await?;
+
     // Perform the pending checks of all tables that foreign keys connect, and give them new versions.
     let referring = Vec::from_iter(
         catalog.ancestors(&parent).flat_map(|ancestor| catalog.references_to(ancestor.oid)),

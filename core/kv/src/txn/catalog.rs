@@ -88,6 +88,11 @@ impl Transaction {
         }
     }
 
+    /// Lets the transaction move to a later timestamp although the catalog that it has read has changed.
+    pub fn forget_catalog_reads(&self) {
+        self.state.borrow_mut().reads.remove_system();
+    }
+
     /// Returns the buffered writes in a span. `None` stands for a deletion.
     pub fn own_writes(&self, span: &Span) -> Vec<(Key, Option<Bytes>)> {
         self.state.borrow().buffer.within(span, CommandNumber::NEWEST)

@@ -85,6 +85,12 @@ impl Reads {
         self.begin_era();
     }
 
+    /// Removes the reads of system tables.
+    pub(super) fn remove_system(&mut self) {
+        self.pieces.retain(|piece| !piece.index_ref.is_system());
+        self.begin_era();
+    }
+
     /// Returns the user table of each read.
     pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
         self.pieces

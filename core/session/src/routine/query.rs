@@ -323,7 +323,11 @@ impl CallFrame {
                 let before = effects();
                 context.nesting.control.set(control.clone());
                 // A utility statement runs without the steps below.
-                if statement.properties().runner != Runner::Plan && !has_own_query(statement) {
+                let runner = statement.properties().runner;
+                if runner != Runner::Plan && !has_own_query(statement) {
+                    if is_stale && runner == Runner::Schema {
+                        Box::pin(open.begin_statement(&context.services)).await?;
+                    }
                     let result = Box::pin(self.utility(statement, plan, keep, &context)).await;
                     return self.context.absorb(&context).and(result);
                 }

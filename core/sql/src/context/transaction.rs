@@ -179,7 +179,7 @@ impl OpenTransaction {
         let moves = !self.has_begun() || self.isolation == Isolation::ReadCommitted;
         if moves {
             self.txn.begin_statement().await?;
-        } else if self.snapshot_use.get() == SnapshotUse::AfterLock && !self.txn.has_writes() {
+        } else if self.snapshot_use.get() == SnapshotUse::Postponed && !self.txn.has_writes() {
             Box::pin(self.txn.renew_snapshot()).await?;
         }
         self.renew_catalog(services).await?;
@@ -196,7 +196,7 @@ impl OpenTransaction {
         let moves = self.isolation == Isolation::ReadCommitted;
         if !self.has_begun()
             || self.has_own_catalog()
-            || self.snapshot_use.get() == SnapshotUse::AfterLock
+            || self.snapshot_use.get() == SnapshotUse::Postponed
             || if moves {
                 self.txn.try_begin_statement().is_none()
             } else {

@@ -21,13 +21,13 @@ use shardforge_planner::catalog::system_table::SystemTable;
 const REPLACED: TxnError =
     TxnError::Serialization("a table was rewritten or truncated after the snapshot");
 
-/// Whether the timestamp of a transaction is its snapshot already. As in PostgreSQL, LOCK does not take the snapshot.
+/// Whether the timestamp of a transaction is its snapshot already. As in PostgreSQL, some statements do not take the snapshot.
 #[derive(Clone, Copy, Default, Eq, PartialEq)]
 pub(super) enum SnapshotUse {
     #[default]
     Unused,
-    /// Only LOCK has run. The next statement gets a new timestamp.
-    AfterLock,
+    /// Only such statements have run. The next one gets a new timestamp.
+    Postponed,
     /// A plan has run.
     Used,
 }
@@ -141,11 +141,11 @@ impl OpenTransaction {
     /// # Errors
     ///
     /// Those of `change`, and 40001 if earlier reads are not valid in a moved snapshot.
-    pub async fn beside_snapshot(
+    pub async fn beside_snapshot<T>(
         &self,
         services: &Services,
-        change: LocalBoxFuture<'_, Result<String, SqlError>>,
-    ) -> Result<String, SqlError> {
+        change: LocalBoxFuture<'_, Result<T, SqlError>>,
+    ) -> Result<T, SqlError> {
         if !self.keeps_snapshot() || self.read_only.get() || self.txn.is_stale() {
             return change.await;
         }
@@ -157,14 +157,14 @@ impl OpenTransaction {
             return change.await;
         }
         self.authority.before_changes.borrow_mut().get_or_insert(before);
-        let tag = change.await?;
+        let result = change.await?;
         let has_moved = self.txn.catalog_version() != version;
         drop(view);
         if has_moved {
             self.txn.renew_timestamp().await?;
             self.renew_catalog(services).await?;
         }
-        Ok(tag)
+        Ok(result)
     }
 
     /// Lets the next plans use the newest catalog. Call it after a lock from the system shard.
@@ -183,6 +183,13 @@ impl OpenTransaction {
         self.renew_authority(services).await
     }
 
+    /// Lets the next statement take the snapshot, unless an earlier one has. Call it in a statement that reads no rows.
+    pub fn postpone_snapshot(&self) {
+        if self.snapshot_use.get() == SnapshotUse::Unused && !self.is_earlier() {
+            self.snapshot_use.set(SnapshotUse::Postponed);
+        }
+    }
+
     /// Locks a relation in any mode until the transaction ends, for LOCK and for maintenance. The catalog may be newer afterwards.
     ///
     /// # Errors
@@ -195,9 +202,7 @@ impl OpenTransaction {
         wait: LockWait,
         services: &Services,
     ) -> Result<(), SqlError> {
-        if self.snapshot_use.get() == SnapshotUse::Unused && !self.is_earlier() {
-            self.snapshot_use.set(SnapshotUse::AfterLock);
-        }
+        self.postpone_snapshot();
         if self.is_new(id) || self.txn.is_stale() || mode.is_weak() && self.txn.use_table(id, mode)
         {
             return Ok(());

@@ -226,12 +226,7 @@ pub(crate) async fn followed(
             LockOutcome::Locked(None) | LockOutcome::Unlocked(_) if hop == 0 => {
                 return Ok(RowState::Gone);
             }
-            LockOutcome::Moved(key, _) if key.0.is_empty() => {
-                let message = "tuple to be locked was already moved to another partition due to concurrent update";
-                // PostgreSQL gives this error too, so the statement is not repeated.
-                let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message);
-                return Err(error.with(|fields| fields.is_raised = true));
-            }
+            LockOutcome::Moved(key, _) if key.0.is_empty() => return Err(left_partition()),
             LockOutcome::Moved(key, at) => {
                 let only_reads = row.lock.only_reads;
                 let target = LockTarget::Row { only_reads, is_fixed, reports_exclusive: false };
@@ -306,7 +301,7 @@ impl<'a> ChangeMode<'a> {
         if keys.iter().any(|(_, value)| has_trigger || value.is_volatile()) {
             return Self::DELETE;
         }
-        let is_checked = !table.checks.is_empty()
+        let is_checked = (!table.checks.is_empty() || table.parent.is_some())
             && !has_trigger
             && !assignments.iter().any(|(_, value)| value.is_volatile());
         Self { weakest: LockMode::NoKeyExclusive, keys, checked: is_checked.then_some(assignments) }
@@ -357,4 +352,11 @@ impl<'a> ChangeMode<'a> {
         }
         Ok(self.weakest)
     }
+}
+
+/// Returns the error for a lock whose row has moved to another partition. PostgreSQL gives it too, so the statement is not repeated.
+pub(crate) fn left_partition() -> SqlError {
+    let message =
+        "tuple to be locked was already moved to another partition due to concurrent update";
+    SqlError::new(sqlstate::SERIALIZATION_FAILURE, message).with(|fields| fields.is_raised = true)
 }

@@ -178,6 +178,7 @@ async fn update(
             }
         }
         if !writer.complete_update(&old, &mut new, columns().map(|at| (at, true))).await? {
+            kept.extend(defaults.is_some().then_some(at));
             continue;
         }
         if !sets_key && keys.iter().any(|at| old.values[*at] != new[*at]) {
@@ -192,13 +193,14 @@ async fn update(
             if defaults.is_none() {
                 let pending = &mut *context.references.borrow_mut();
                 pending.added.entry(link.id()).or_default().add(pending.order, values);
-            } else if kept.last() != Some(&at) {
+            } else {
                 kept.push(at);
             }
         }
         writer.update(&old, &new).await?;
     }
     writer.finish().await?;
+    kept.dedup();
     for at in kept {
         Box::pin(check_removed(link, &removed.old[at], false, context)).await?;
     }

@@ -4,11 +4,13 @@ use std::borrow::Cow;
 use std::rc::Rc;
 
 use super::link::{ForeignLink, ReferencedKeys, find_key};
+use crate::row_locks::left_partition;
 use crate::run::row_bytes;
 use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
 use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::ordered_locks::LockOutcome;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -65,8 +67,11 @@ async fn exist(
     let mut all = vec![false; rows.len()];
     for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
         // No other transaction can change a table that this one has created.
-        let exist = match lock && !context.open.is_new(index_ref.table) {
-            true => txn.lock_referenced(unfenced(index_ref), &keys, wait).await?,
+        let exist: Vec<bool> = match lock && !context.open.is_new(index_ref.table) {
+            true => {
+                let outcomes = txn.lock_referenced(unfenced(index_ref), &keys, wait).await?;
+                outcomes.iter().map(has_row).collect::<Result<_, _>>()?
+            }
             false => txn
                 .get_routed(index_ref, &keys, LockMode::None, wait)
                 .await?
@@ -79,6 +84,14 @@ async fn exist(
     Ok(all)
 }
 
+/// Whether a lock has found its referenced row. Fails with 40001 if that has moved to another partition.
+fn has_row(outcome: &LockOutcome) -> Result<bool, SqlError> {
+    match outcome {
+        LockOutcome::Moved(key, _) if key.0.is_empty() => Err(left_partition()),
+        _ => Ok(outcome.found().is_some()),
+    }
+}
+
 /// Fails with 23503 if new values of a foreign key lack their referenced row, unless no referring row has them any more.
 pub(super) async fn check_added(
     link: &ForeignLink,
@@ -89,7 +102,11 @@ pub(super) async fn check_added(
     if !lack_rows(link, rows, true, context).await?[0] {
         return Ok(());
     }
-    let wanted = vec![(0, link.cast_rows(rows, context)[0].clone())];
+    let key = link.cast_rows(rows, context)[0].clone();
+    if Box::pin(link.has_moved_row(&key, context)).await? {
+        return Err(left_partition());
+    }
+    let wanted = vec![(0, key)];
     if values.iter().any(Datum::is_null) || !link.rows_with(wanted, true, context).await?.is_empty()
     {
         return Err(link.missing(values, context));

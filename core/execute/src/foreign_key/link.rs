@@ -18,7 +18,8 @@ use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::{CommandNumber, Isolation, Locking};
+use shardforge_kv::txn::ordered_locks::{LockOutcome, LockScope};
+use shardforge_kv::txn::types::{CommandNumber, Isolation, Locking, RowLockMode};
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::foreign_key::{ForeignKeyDescriptor, KeyComparison};
@@ -220,6 +221,37 @@ impl ForeignLink {
             }
         }
         Ok(all)
+    }
+
+    /// Whether the snapshot has an index entry for these values whose row has moved to another partition since.
+    pub(super) async fn has_moved_row(
+        &self,
+        values: &[Datum],
+        context: &ExecContext,
+    ) -> Result<bool, SqlError> {
+        let catalog = context.catalog()?;
+        let Some((holder, at, _)) = self.parent_key(values, &catalog) else { return Ok(false) };
+        let index = &holder.descriptor.indexes[at];
+        if index.primary || holder.descriptor.parent.is_none() {
+            return Ok(false);
+        }
+        let txn = &context.open.txn;
+        let wait = context.facts.wait;
+        for ReferencedKeys { index_ref, keys, .. } in
+            self.parent_keys(&[values.into()], &catalog)?
+        {
+            let entries = txn.get_routed(index_ref, &keys, LockMode::None, wait).await?;
+            let rows = entries.iter().flatten().map(|entry| holder.row_of_unique(index, entry));
+            for key in holder.routed(rows.collect())? {
+                let lock = RowLockMode { mode: LockMode::KeyShared, only_reads: true };
+                let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
+                let outcome = txn.lock_one(holder.rows(), key, lock, scope).await?;
+                if matches!(outcome, LockOutcome::Moved(key, _) if key.0.is_empty()) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the table or partition that can have the referenced row, the position of its index, and the values for that index.

@@ -406,7 +406,7 @@ impl Transaction {
     }
 
     /// Returns the outcome if the leader is on this node, and the row is cached and free.
-    fn try_lock_one(
+    pub(super) fn try_lock_one(
         &self,
         lock: &KeyLock,
         command: CommandNumber,

@@ -24,15 +24,16 @@ use std::collections::BTreeMap;
 
 use super::error::TxnError;
 use super::keys::RoutedKey;
+use super::ordered_locks::{KeyLock, LockOutcome, LockScope};
 use super::reads::Reads;
 use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::Locked;
 use super::transaction::{Transaction, unexpected};
-use super::types::{CommandNumber, Found, Isolation, LockWait};
+use super::types::{CommandNumber, Isolation, LockWait};
 use crate::knob;
-use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
-use shardforge_base::id::ShardId;
+use crate::replica::request::{GetBody, LockMode, LockTarget, RequestBody, ShardResponse, Wait};
+use shardforge_base::id::{IndexId, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
@@ -97,33 +98,108 @@ impl Transaction {
         })
     }
 
-    /// Locks keys to which the transaction has added references. Returns whether each of them exists. At REPEATABLE READ a
-    /// key must also exist in the snapshot, where the referring row would otherwise lack its referenced one.
+    /// Locks the rows of keys to which the transaction has added references. Returns an outcome for each key, which has a row
+    /// if the reference is valid. Only SERIALIZABLE locks a key without a row, or waits for its insert.
+    ///
+    /// READ COMMITTED locks the rows of a new snapshot, and REPEATABLE READ those of its own.
     ///
     /// # Errors
     ///
-    /// [`TxnError`] if a lock is not available, or if a key of that snapshot was removed since.
+    /// [`TxnError`] if a lock is not available, or if a row of the snapshot of REPEATABLE READ has ended.
     pub async fn lock_referenced(
         &self,
         index_ref: IndexRef,
         keys: &[RoutedKey],
         wait: LockWait,
-    ) -> Result<Vec<bool>, TxnError> {
-        let mut found = self.get_routed(index_ref, keys, LockMode::KeyShared, wait).await?;
-        let is_newer = |found: &Found| found.version.is_some_and(|at| self.read_timestamp() < at);
-        if self.options.isolation == Isolation::RepeatableRead
-            && found.iter().any(|found| found.as_ref().is_none_or(is_newer))
+    ) -> Result<Vec<LockOutcome>, TxnError> {
+        if self.options.isolation == Isolation::Serializable {
+            return self.lock_referenced_keys(index_ref, keys, wait).await;
+        }
+        let target =
+            LockTarget::Row { only_reads: true, is_fixed: false, reports_exclusive: false };
+        let lock = |(key, hash): &RoutedKey| KeyLock {
+            index_ref,
+            key: key.clone(),
+            hash: *hash,
+            mode: LockMode::KeyShared,
+            target,
+        };
+        let locks = Vec::from_iter(keys.iter().map(lock));
+
+        // A free row of the statement's snapshot needs no new timestamp.
+        let mut outcomes = self.lock_free_rows(&locks).await?;
+        if outcomes.len() == locks.len() && outcomes.iter().all(|outcome| outcome.found().is_some())
         {
-            let visible = Box::pin(self.get_routed(index_ref, keys, LockMode::None, wait)).await?;
-            for (found, visible) in found.iter_mut().zip(visible) {
-                if found.is_none() && visible.is_some() {
+            return Ok(outcomes);
+        }
+        outcomes.resize(locks.len(), LockOutcome::Outdated);
+        Box::pin(self.await_referenced(&locks, &mut outcomes, wait)).await?;
+        Ok(outcomes)
+    }
+
+    /// Returns the outcomes of the first locks that need no wait.
+    async fn lock_free_rows(&self, locks: &[KeyLock]) -> Result<Vec<LockOutcome>, TxnError> {
+        let command = CommandNumber::NEWEST;
+        if let [lock] = locks
+            && let Some(outcome) = self.try_lock_one(lock, command)
+        {
+            return Ok(vec![outcome?]);
+        }
+        match self
+            .lock_in_order(locks, LockScope { command, since: None, wait: LockWait::No })
+            .await
+        {
+            Err(TxnError::LockTimeout) => Ok(Vec::new()),
+            outcomes => outcomes,
+        }
+    }
+
+    /// Requests the locks again whose outcomes have no row, and waits for them.
+    async fn await_referenced(
+        &self,
+        locks: &[KeyLock],
+        outcomes: &mut [LockOutcome],
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        let is_fixed = self.options.isolation == Isolation::RepeatableRead;
+        let _view = if is_fixed { None } else { Some(self.view_newest().await?) };
+        let places = Vec::from_iter((0..locks.len()).filter(|at| outcomes[*at].found().is_none()));
+        let wanted = Vec::from_iter(places.iter().map(|at| locks[*at].clone()));
+        let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
+        let mut done = 0;
+        while done < wanted.len() {
+            for mut outcome in self.lock_in_order(&wanted[done..], scope).await? {
+                // An entry of an index is replaced when its row gets another primary key, and so does not show where a row ends.
+                let lock = &wanted[done];
+                let has_ended =
+                    !matches!(outcome, LockOutcome::Locked(_) | LockOutcome::Unlocked(_));
+                if outcome == LockOutcome::Outdated
+                    || has_ended && lock.index_ref.index != IndexId(0)
+                {
+                    let key = [(lock.key.clone(), lock.hash)];
+                    let newest = self.lock_referenced_keys(lock.index_ref, &key, wait).await?;
+                    outcome = newest.into_iter().next().unwrap_or(LockOutcome::Deleted);
+                }
+                if is_fixed && has_ended && outcome.found().is_none() {
                     return Err(TxnError::Serialization(
                         "a referenced row was deleted concurrently",
                     ));
                 }
-                found.take_if(|_| visible.is_none());
+                outcomes[places[done]] = outcome;
+                done += 1;
             }
         }
+        Ok(())
+    }
+
+    /// Locks referenced keys, whichever rows they have now.
+    async fn lock_referenced_keys(
+        &self,
+        index_ref: IndexRef,
+        keys: &[RoutedKey],
+        wait: LockWait,
+    ) -> Result<Vec<LockOutcome>, TxnError> {
+        let found = self.get_routed(index_ref, keys, LockMode::KeyShared, wait).await?;
         let mut state = self.state.borrow_mut();
         let at = state.at;
         for ((key, hash), _) in keys.iter().zip(&found).filter(|(_, found)| found.is_some()) {
@@ -133,7 +209,7 @@ impl Transaction {
                 state.has_references = true;
             }
         }
-        Ok(found.into_iter().map(|found| found.is_some()).collect())
+        Ok(found.into_iter().map(LockOutcome::Locked).collect())
     }
 
     /// Locks keys that the transaction has removed. Call [`Self::view_newest`] afterwards to search for references.

@@ -60,7 +60,9 @@ pub(crate) async fn insert(
     let returning = plan.returning.as_deref();
     let mut source = build(&plan.source);
     while let Some(rows) = source.next(run).await? {
-        upsert.add(rows, returning, &mut changed).await?;
+        if let Err(error) = upsert.add(rows, returning, &mut changed).await {
+            return Err(Box::pin(upsert.writer.first_error(error)).await);
+        }
     }
     upsert.writer.finish().await?;
     Ok(changed)

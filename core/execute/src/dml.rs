@@ -111,7 +111,28 @@ pub(crate) async fn insert(
         return Box::pin(conflict::insert(plan, conflict, access, run)).await;
     }
     let mut writer = TableWriter::for_insert(&run.context, access);
+    if !matches!(plan.source, PhysicalPlan::Values { .. }) {
+        writer = writer.for_many_rows();
+    }
     let mut changed = Changed::default();
+    if let Err(error) = insert_rows(plan, &mut writer, &mut changed, run).await {
+        return Err(if changed.count == 0 {
+            error
+        } else {
+            Box::pin(writer.first_error(error)).await
+        });
+    }
+    writer.finish().await?;
+    Ok(changed)
+}
+
+/// Passes the rows of an INSERT to a writer, and adds them to `changed`.
+async fn insert_rows(
+    plan: &InsertPlan,
+    writer: &mut TableWriter<'_>,
+    changed: &mut Changed,
+    run: &PlanState,
+) -> Result<(), SqlError> {
     let returning = plan.returning.as_deref();
 
     // Rows of VALUES are evaluated and inserted directly, without an operator.
@@ -124,13 +145,11 @@ pub(crate) async fn insert(
             writer.insert(&row).await?;
             changed.add(returning, &row, (None, Some(writer.last_stamp)), run).await?;
         }
-        writer.finish().await?;
-        return Ok(changed);
+        return Ok(());
     }
 
     // Insert the rows of the query. `complete` returns false for a row that a trigger skips.
     let mut source = build(&plan.source);
-    let mut writer = writer.for_many_rows();
     while let Some(mut rows) = source.next(run).await? {
         for row in &mut rows {
             if writer.complete(row).await? {
@@ -139,8 +158,7 @@ pub(crate) async fn insert(
             }
         }
     }
-    writer.finish().await?;
-    Ok(changed)
+    Ok(())
 }
 
 pub(crate) async fn update(

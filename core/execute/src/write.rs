@@ -554,6 +554,22 @@ impl<'a> TableWriter<'a> {
         if self.new_entries.is_empty() { Ok(()) } else { Box::pin(self.check_entries()).await }
     }
 
+    /// Returns the error of a statement whose row has failed. The keys of its earlier rows may not be checked yet, and come first.
+    pub(crate) async fn first_error(&mut self, error: SqlError) -> SqlError {
+        let is_of_row =
+            matches!(error.state.0, [b'2', b'1'..=b'3', ..] | [b'4', b'4', ..] | [b'P', ..]);
+        if !is_of_row || self.is_bulk {
+            return error;
+        }
+        let context = self.context;
+        let checked = async {
+            self.finish().await?;
+            let keys = context.open.txn.check_buffered_inserts().await;
+            keys.map_err(|failure| context.write_error(failure))
+        };
+        checked.await.err().unwrap_or(error)
+    }
+
     async fn flush(&mut self) -> Result<(), SqlError> {
         if self.refusals.is_some() && knob::statement_flush_writes() < self.unsent {
             Box::pin(self.append()).await?;

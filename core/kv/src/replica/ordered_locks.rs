@@ -105,9 +105,14 @@ impl Replica {
     fn try_claim(&self, body: &LockBody, at: usize) -> Result<Option<LockToken>, ReplicaError> {
         let GetBody { txn, ref keys, lock, .. } = body.read;
         let locks = &mut self.leader.borrow_mut().locks;
-        let only_reads = body.target.only_reads()
-            && (!body.held_mode(at).covers(LockMode::NoKeyExclusive)
-                || locks.writer_of(&keys[at]) != Some(txn.id));
+        // An insert does not write a key whose row its own query has locked.
+        let only_reads = match body.held_mode(at).covers(LockMode::NoKeyExclusive) {
+            true => {
+                (body.target.only_reads() || body.target == LockTarget::Vacancy)
+                    && locks.writer_of(&keys[at]) != Some(txn.id)
+            }
+            false => body.target.only_reads(),
+        };
         match locks.acquire(txn, &keys[at], lock, false, self.ports.clock.now().mono) {
             Ok(Acquired::Granted(token)) => {
                 if only_reads {

@@ -76,10 +76,14 @@ impl Transaction {
                 if write.kind.is_delete() {
                     deleted.insert(&write.key);
                 }
-                let is_insert = matches!(write.kind, WriteKind::Insert(_));
-                let is_own = || state.buffer.get(&write.key).is_some();
-                if is_insert && !deleted.contains(&write.key) && !is_own() {
-                    inserts.push(write);
+                if !matches!(write.kind, WriteKind::Insert(_)) || deleted.contains(&write.key) {
+                    continue;
+                }
+                match state.buffer.get(&write.key) {
+                    None => inserts.push(write),
+                    // The buffer refuses this duplicate, so the later keys must not wait.
+                    Some(earlier) if earlier.row.is_some() => break,
+                    Some(_) => {} // the transaction has deleted its row
                 }
             }
         }

@@ -83,7 +83,8 @@ def hidden_row(mismatch, _postgres):
     PostgreSQL 18.6 updates that row, also for a role that may only use the view.
     """
     statement = mismatch.statement()
-    is_upsert = re.search(r"insert into \w+_view .* do update", statement)
+    code = str(mismatch.case) if "routine()" in statement else statement
+    is_upsert = re.search(r"insert into \w+_view .* do update", code)
     return bool(is_upsert) and mismatch.symptom()[1] == "55000"
 
 

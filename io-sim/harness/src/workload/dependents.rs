@@ -208,7 +208,15 @@ impl Work for DependentsClient {
     fn allows(&self, error: &SqlError) -> bool {
         matches!(
             &error.state.0,
-            b"2BP01" | b"42704" | b"42883" | b"42P01" | b"42710" | b"42723" | b"42P07" | b"42846"
+            b"2BP01"
+                | b"42704"
+                | b"42883"
+                | b"42P01"
+                | b"42710"
+                | b"42723"
+                | b"42P07"
+                | b"23505"
+                | b"42846"
         )
     }
 

@@ -148,7 +148,7 @@ impl Work for LineageClient {
 
     /// Another client has changed the tables since the first statement.
     fn allows(&self, error: &SqlError) -> bool {
-        matches!(&error.state.0, b"42P01" | b"42P07" | b"42703")
+        matches!(&error.state.0, b"42P01" | b"42P07" | b"23505" | b"42703")
     }
 
     fn pause_max(&self) -> Option<Duration> {

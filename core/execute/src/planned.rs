@@ -552,7 +552,9 @@ impl Names for Recorder<'_> {
         self.needs.borrow_mut().requirements.insert(requirement);
     }
 
+    /// Authorizes the role now, so that no later error describes an object of the schema. Other roles may use the plan too.
     fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
+        self.facts.use_schema(schema)?;
         if let Some(found) = self.facts.catalog.schema(self.facts.database.oid, schema) {
             let operation = Operation::Whole(privilege::USAGE);
             self.require(Requirement { role: None, object: found.oid, operation });

@@ -176,7 +176,8 @@ impl Cursor {
     pub fn size_bytes(&self) -> usize {
         let context = &self.run.context;
         let rows = self.held.as_slices();
-        let batch_bytes = if self.demand.is_some() { context.nesting.held.bytes() } else { 0 };
+        let held = &context.nesting.held;
+        let batch_bytes = if held.is_nested() { held.bytes() } else { 0 };
         let row_bytes = bytes_of(rows.0) + bytes_of(rows.1);
         context.memory_bytes() + context.reserved_bytes.get() + batch_bytes + row_bytes
     }

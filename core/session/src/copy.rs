@@ -3,6 +3,7 @@
 //! COPY FROM processes each message of the client as it arrives, so its memory is limited to one batch of writes.
 //! COPY TO waits while the client is slow, like other results.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -212,7 +213,8 @@ impl Session {
         // Send the rows in batches. Wait for a slow client, and pause when the time slice is spent.
         let mut cursor = Cursor::start(plan, context).await?;
         let mut count = 0u64;
-        while let Fetched::Rows(rows) = cursor.next(u64::MAX).await? {
+        while let Fetched::Rows(rows) = self.with_notices(pin!(cursor.next(u64::MAX))).await? {
+            self.add_notices();
             count += rows.len() as u64;
             let mut lines = Vec::with_capacity(rows.len());
             for row in &rows {

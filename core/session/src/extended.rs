@@ -563,7 +563,9 @@ impl Session {
         let open = self.open_transaction(false).await?;
         let plan = self.current_plan(prepared, parameters, &open).await?;
         let context = self.context(&open, parameters);
-        self.start(&plan, &context).await
+        let cursor = self.start(&plan, &context).await?;
+        cursor.context().nesting.held.begin_measuring();
+        Ok(cursor)
     }
 
     /// Protects suspended portals from what command numbers do not hide: bulk loads and schema changes. Before a statement

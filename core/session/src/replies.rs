@@ -12,9 +12,6 @@ use shardforge_kv::knob;
 use shardforge_kv::replica::sequencer::Notification;
 use shardforge_sql::protocol::{ClientReply, DataRows, NoticeSeverity, TransactionStatus};
 
-/// The estimated length of one column in a RowDescription message, in bytes.
-const FIELD_BYTES: usize = 48;
-
 /// Initial capacities for the replies and the rows of a request. Most results are short.
 const REPLIES_CAPACITY: usize = 6;
 const ROWS_CAPACITY: usize = 4;
@@ -65,12 +62,7 @@ impl Replies {
         if self.pending.is_empty() {
             self.pending.reserve(REPLIES_CAPACITY);
         }
-        self.pending_bytes += match &reply {
-            ClientReply::RowDescription(fields) => 32 + FIELD_BYTES * fields.len(),
-            ClientReply::ParameterDescription(types) => 32 + 4 * types.len(),
-            ClientReply::Notice(_, notice) => 32 + notice.size_bytes(),
-            _ => 32, // short, or counted by the caller
-        };
+        self.pending_bytes += reply.size_bytes();
         self.pending.push(reply);
     }
 
@@ -79,7 +71,6 @@ impl Replies {
     }
 
     pub(crate) fn notification(&mut self, process: u32, notification: Rc<Notification>) {
-        self.pending_bytes += notification.channel.len() + notification.payload.len();
         self.push(ClientReply::Notification { process, notification });
     }
 
@@ -119,8 +110,7 @@ impl Replies {
 
     /// Appends rows of COPY, each as a message of its own.
     pub(crate) fn copy_data(&mut self, rows: Vec<Bytes>) {
-        self.pending_bytes += rows.iter().map(|row| row.len() + 5).sum::<usize>();
-        self.pending.push(ClientReply::CopyData(rows));
+        self.push(ClientReply::CopyData(rows));
     }
 
     /// Whether the buffer is large enough to be sent.
@@ -149,6 +139,8 @@ impl Replies {
         replies.extend(self.pending.extract_if(.., is_notice));
         self.sent += start as u64;
         if !replies.is_empty() {
+            let bytes = replies.iter().map(ClientReply::size_bytes).sum();
+            self.pending_bytes = self.pending_bytes.saturating_sub(bytes);
             self.sink.send(replies);
         }
     }

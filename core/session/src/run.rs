@@ -336,14 +336,19 @@ impl Session {
         Ok(())
     }
 
-    /// Runs the work of a statement, and sends its notices whenever it pauses or waits.
+    /// Runs the work of a statement, and sends its notices whenever it pauses or waits, unless the client is slow.
     pub(crate) fn with_notices<'a, T>(
         &'a mut self,
         mut work: Pin<&'a mut (impl Future<Output = T> + ?Sized)>,
     ) -> impl Future<Output = T> {
+        let mut drained = None;
         poll_fn(move |task| {
+            self.objects.notices.is_served.set(true);
             let polled = work.as_mut().poll(task);
-            if polled.is_pending() && !self.objects.notices.is_empty() && !self.replies.is_blocked()
+            self.objects.notices.is_served.set(false);
+            if polled.is_pending()
+                && !self.objects.notices.is_empty()
+                && drained.insert(self.replies.drained()).as_mut().poll(task).is_ready()
             {
                 self.add_notices();
                 self.replies.flush_notices();

@@ -222,7 +222,9 @@ impl Session {
                 }
                 self.ready();
                 self.in_extended_batch = false;
-                self.replies.flow().await;
+                if self.replies.is_burst() {
+                    Box::pin(self.flush_and_wait()).await;
+                }
                 continue;
             }
             let request = match self.next_request().await {
@@ -246,8 +248,10 @@ impl Session {
             return Err(End::Fatal(too_slow()));
         }
         if let (false, Some(request)) = (self.inbox.is_disconnected(), self.inbox.try_next()) {
-            if !self.just_parsed.as_mut().is_some_and(|parsed| parsed.delays_replies(&request)) {
-                self.replies.flow().await;
+            if !self.just_parsed.as_mut().is_some_and(|parsed| parsed.delays_replies(&request))
+                && self.replies.is_burst()
+            {
+                Box::pin(self.flush_and_wait()).await;
             }
             return Ok(request);
         }
@@ -257,9 +261,32 @@ impl Session {
         if self.transactions.open.is_none() {
             self.services.clock.set_class(TaskClass::Starting);
         }
-        match self.unnamed_bytes() {
+        let request = match self.unnamed_bytes() {
             ..=STATEMENT_HEAP_MIN => self.next_message_in_time().await,
             _ => Box::pin(self.next_message_holding()).await,
+        };
+        if request.is_ok()
+            && (self.replies.is_blocked() || self.replies.is_burst() && self.just_parsed.is_none())
+        {
+            Box::pin(self.flush_and_wait()).await;
+        }
+        request
+    }
+
+    /// Sends the buffered replies between two messages. Waits while the client has too much unsent data, unless the session must end.
+    async fn flush_and_wait(&mut self) {
+        self.replies.flush();
+        if self.replies.is_blocked() {
+            let mut drained = self.replies.drained();
+            poll_fn(|task| {
+                self.inbox.watch(task.waker());
+                let must_end = self.inbox.is_disconnected()
+                    || self.inbox.is_terminated()
+                    || self.inbox.is_overflown()
+                    || self.listener.is_full();
+                if must_end { Poll::Ready(()) } else { drained.as_mut().poll(task) }
+            })
+            .await;
         }
     }
 

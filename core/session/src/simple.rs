@@ -135,6 +135,9 @@ impl Session {
             self.services.pause_if_spent().await;
             let is_last = statements.peek().is_none();
             self.run_parsed(sql, parsed, several, is_last).await?;
+            if !is_last {
+                self.flow_guarded().await?;
+            }
         }
         // With an older catalog, the reason may have been a table that was still missing.
         if let Some((key, version)) = failed

@@ -314,9 +314,10 @@ pub enum ClientReply {
 }
 
 impl ClientReply {
-    /// Returns its approximate size in the PostgreSQL protocol. Replies without rows count as 64 bytes.
+    /// Returns its approximate size in the PostgreSQL protocol. A session waits for its client by this size.
     #[inline]
     pub fn size_bytes(&self) -> usize {
+        const SHORT_BYTES: usize = 64;
         match self {
             Self::DataRows(rows) | Self::FunctionResult(rows) => {
                 rows.bytes.len() + 5 * rows.ends.len()
@@ -325,7 +326,27 @@ impl ClientReply {
             Self::Notification { notification, .. } => {
                 16 + notification.channel.len() + notification.payload.len()
             }
-            _ => 64, // the other replies are small
+            Self::Error(error) | Self::Fatal(error) | Self::Notice(_, error) => {
+                SHORT_BYTES + error.size_bytes()
+            }
+            Self::ParameterStatus(name, value) => SHORT_BYTES + name.len() + value.len(),
+            Self::RowDescription(fields) => SHORT_BYTES * (1 + fields.len()),
+            Self::ParameterDescription(types) => SHORT_BYTES + 4 * types.len(),
+            Self::AuthenticationScram(_)
+            | Self::AuthenticationOk
+            | Self::BackendKeyData { .. }
+            | Self::ReadyForQuery(_)
+            | Self::NoData
+            | Self::CommandComplete(_)
+            | Self::EmptyQueryResponse
+            | Self::ParseComplete
+            | Self::BindComplete
+            | Self::CloseComplete
+            | Self::PortalSuspended
+            | Self::CopyInResponse(..)
+            | Self::CopyOutResponse(..)
+            | Self::CopyBothResponse
+            | Self::CopyDone => SHORT_BYTES,
         }
     }
 }

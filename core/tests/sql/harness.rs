@@ -36,6 +36,8 @@ pub struct Received {
     pub replies: RefCell<Vec<ClientReply>>,
     pub writes: Cell<usize>,
     pub closed: Cell<bool>,
+    /// Whether the client has stopped to read. The node then learns of no sent bytes.
+    pub is_stalled: Cell<bool>,
 }
 
 type Inputs = Rc<RefCell<VecDeque<Input>>>;
@@ -190,7 +192,9 @@ impl World {
                     let client = &self.clients[&session];
                     client.writes.set(client.writes.get() + 1);
                     client.replies.borrow_mut().extend(replies);
-                    inputs.push_back(Input::ClientDrained { session, unsent_bytes: 0 });
+                    if !client.is_stalled.get() {
+                        inputs.push_back(Input::ClientDrained { session, unsent_bytes: 0 });
+                    }
                 }
                 Effect::CloseClient { session } => self.clients[&session].closed.set(true),
                 Effect::ServiceChanged(is_serving) => self.is_serving = is_serving,
@@ -310,6 +314,13 @@ impl Client {
     pub fn send(&self, request: ClientRequest) {
         let session = self.session;
         self.inputs.borrow_mut().push_back(Input::ClientRequested { session, request });
+    }
+
+    /// Lets a stalled client read again.
+    pub fn resume(&self) {
+        self.received.is_stalled.set(false);
+        let drained = Input::ClientDrained { session: self.session, unsent_bytes: 0 };
+        self.inputs.borrow_mut().push_back(drained);
     }
 
     pub fn disconnect(&self) {

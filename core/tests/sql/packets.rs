@@ -114,3 +114,54 @@ fn the_header_of_a_binary_copy_is_no_message_of_its_own() {
         assert_eq!(lengths, expected);
     }
 }
+
+#[test]
+fn a_session_waits_for_a_client_that_reads_no_errors_or_notices() {
+    let notice = "raise notice '%', repeat('x', 100000)";
+    let error = "select repeat('x', 100000)::int";
+    let query = |sql: &str| ClientRequest::Query(sql.to_owned());
+    let in_script = format!("do $$ begin {notice}; end $$;").repeat(40);
+    let in_loop = format!("do $$ begin for i in 1..40 loop {notice}; commit; end loop; end $$");
+    for (messages, is_pipelined) in [
+        (vec![query(error); 40], true),
+        (vec![query(error); 40], false),
+        (vec![query(&in_script)], true),
+        (vec![query(&in_loop)], true),
+    ] {
+        let mut world = World::new();
+        let client = world.client();
+        let long_replies =
+            || client.take().iter().filter(|reply| 100_000 < reply.size_bytes()).count();
+        client.received.is_stalled.set(true);
+        for message in &messages {
+            client.send(message.clone());
+            if !is_pipelined {
+                world.run();
+            }
+        }
+        world.run();
+        let early = long_replies();
+        assert!(early < 6, "{early} replies to {:?}", messages[0]);
+        client.resume();
+        world.run();
+        assert_eq!(early + long_replies(), 40, "{:?}", messages[0]);
+    }
+}
+
+#[test]
+fn the_batches_of_suspended_portals_count_for_their_session() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "begin");
+    let first_failure = (0..400).position(|number| {
+        let portal = format!("p{number}");
+        let messages = bound(&portal, "select unnest(array_fill(random(), array[100000]))");
+        messages
+            .into_iter()
+            .chain([execute(&portal, 1), ClientRequest::Sync])
+            .for_each(|message| client.send(message));
+        world.run();
+        render(&client.take()).contains("ERROR 53200")
+    });
+    assert!(first_failure.is_some_and(|number| 10 < number), "{first_failure:?}");
+}

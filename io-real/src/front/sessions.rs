@@ -22,8 +22,6 @@ use crate::metrics::Metrics;
 
 /// A quarter of the unsent bytes at which the core pauses a session.
 const REPORT_BYTES: usize = 64 << 10;
-/// Approximate size of a reply without rows. The core uses the same value.
-const REPLY_BYTES: usize = 64;
 
 struct Session {
     connection: Rc<Connection>,
@@ -84,7 +82,7 @@ impl Sessions {
     pub fn answer(&mut self, id: SessionId, replies: &[ClientReply]) {
         let Some(session) = self.open.get_mut(&id) else { return };
         for reply in replies {
-            session.unreported_bytes += counted_bytes(reply);
+            session.unreported_bytes += reply.size_bytes();
             // Track the state of the login and whether a result is in progress, and then encode the reply.
             match reply {
                 ClientReply::AuthenticationScram(verifier) => {
@@ -172,15 +170,5 @@ impl Sessions {
             session.connection.flush();
             session.connection.close();
         }
-    }
-}
-
-/// The size of a reply as the core counts it.
-fn counted_bytes(reply: &ClientReply) -> usize {
-    match reply {
-        ClientReply::DataRows(rows) => rows.bytes.len() + 5 * rows.ends.len(),
-        ClientReply::CopyData(rows) => rows.iter().map(|row| row.len() + 5).sum(),
-        // All other replies are short.
-        _ => REPLY_BYTES,
     }
 }

@@ -272,9 +272,7 @@ impl CallFrame {
         };
         // Only the client gets the message, because the server's log never contains values.
         self.context.notice(severity, error);
-        if self.context.facts.objects.notices.is_half_full() {
-            self.context.services.clock.pause().await;
-        }
+        self.context.facts.objects.notices.room().await;
         Ok(())
     }
 }

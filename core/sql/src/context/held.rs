@@ -12,7 +12,7 @@ const STATE_BYTES_MAX: usize = 1 << 20;
 /// What one statement holds.
 #[derive(Default)]
 pub struct HeldMemory {
-    /// Whether batches are measured. Those of the outermost statement are not, unless it is a cursor.
+    /// Whether batches are measured. Those of the outermost statement are not, unless it is a cursor or a portal with a row limit.
     is_nested: Cell<bool>,
     plan_bytes: Cell<usize>,
     /// The state of the operators that can spill.

@@ -1,6 +1,8 @@
 //! The notices that a session has not sent yet. All contexts of its statements share one queue.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
 use super::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
@@ -11,12 +13,18 @@ use shardforge_base::error::SqlError;
 const NOTICES_MAX: usize = 1_000;
 /// Size of their texts above which large ones are dropped, in bytes.
 const NOTICE_BYTES_MAX: usize = 16 << 20;
+/// Size at which a routine waits until they are sent, in bytes.
+const BURST_BYTES: usize = 64 << 10;
 
 /// The unsent notices of a session, in their order.
 #[derive(Debug, Default)]
 pub struct NoticeQueue {
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     bytes: Cell<usize>,
+    /// Whether the session polls the statement now, and will empty the queue if the statement waits.
+    pub is_served: Cell<bool>,
+    /// The routine that waits in [`Self::room`].
+    waiter: RefCell<Option<Waker>>,
 }
 
 impl NoticeQueue {
@@ -25,14 +33,24 @@ impl NoticeQueue {
         self.notices.borrow().is_empty()
     }
 
-    /// Whether a routine should pause, so that its session can send the notices.
-    pub fn is_half_full(&self) -> bool {
-        self.notices.borrow().len() == NOTICES_MAX / 2
+    /// Waits until the session has taken the notices, if there are many.
+    pub async fn room(&self) {
+        poll_fn(|task| {
+            let is_burst =
+                NOTICES_MAX / 2 <= self.notices.borrow().len() || BURST_BYTES <= self.bytes.get();
+            if !is_burst || !self.is_served.get() {
+                return Poll::Ready(());
+            }
+            self.waiter.replace(Some(task.waker().clone()));
+            Poll::Pending
+        })
+        .await;
     }
 
     /// Removes and returns all notices.
     pub fn take(&self) -> Vec<(NoticeSeverity, SqlError)> {
         self.bytes.set(0);
+        self.waiter.take().into_iter().for_each(Waker::wake);
         self.notices.take()
     }
 }

@@ -107,3 +107,14 @@ fn skip_locked_warns_only_of_named_tables() {
     assert!(answer.contains("lock not available"), "{answer}");
     assert_eq!(world.query(&other, "analyze (skip_locked)"), "ANALYZE\n");
 }
+
+#[test]
+fn stored_statistics_do_not_replace_those_of_an_open_transaction() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (id int); insert into t values (1); analyze t");
+    world.query(&client, "begin; insert into t values (2); analyze t");
+    (0..10).for_each(|_| world.advance(Duration::from_secs(1)));
+    let rows = world.query(&client, "select reltuples from pg_class where relname = 't'");
+    assert!(rows.starts_with("2\n"), "{rows}");
+}

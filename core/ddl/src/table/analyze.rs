@@ -284,7 +284,7 @@ async fn store(statistics: TableStatistics, context: &ExecContext) -> Result<(),
     if let Some(at) = changed.iter().position(|(oid, _)| *oid == statistics.table) {
         known.count(statistics.table, changed.remove(at).1);
     }
-    known.put(statistics);
+    known.put(statistics, context.open.txn.read_timestamp());
     Ok(())
 }
 
@@ -305,7 +305,7 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
     // A statement may have analyzed newer rows meanwhile.
     if before == services.common.statistics.analyzed(oid) {
         save_statistics(&statistics, &txn).await?;
-        services.common.statistics.put(statistics);
+        services.common.statistics.put(statistics, txn.read_timestamp());
         services.common.statistics.count_analysis(oid, true, services.clock.now().wall);
     }
     txn.commit().await?;

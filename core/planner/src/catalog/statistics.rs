@@ -109,6 +109,8 @@ impl Descriptor for TableStatistics {
 #[derive(Debug, Default)]
 struct TableActivity {
     statistics: Option<Arc<TableStatistics>>,
+    /// The timestamp at which they were computed, or stored by another node.
+    at: Timestamp,
     /// Their stored size.
     bytes: usize,
     /// Rows that this node has changed since the last analysis, and how many of them are new.
@@ -223,7 +225,15 @@ impl StatisticsCache {
             .sum()
     }
 
-    pub fn put(&self, new: TableStatistics) {
+    /// Whether stored statistics of this version should replace those of the node, which may not be committed yet.
+    pub fn lacks(&self, stored: &TableStatistics, version: Timestamp) -> bool {
+        self.tables.lock().get(&stored.table).is_none_or(|activity| {
+            activity.at < version && activity.statistics.as_deref() != Some(stored)
+        })
+    }
+
+    /// Replaces the statistics of a table by those of the timestamp `at`.
+    pub fn put(&self, new: TableStatistics, at: Timestamp) {
         let bytes = new.encode().len();
         let mut tables = self.tables.lock();
         let activity = tables.entry(new.table).or_default();
@@ -237,6 +247,7 @@ impl StatisticsCache {
         (activity.statistics, activity.changed, activity.added) = (Some(Arc::new(new)), 0.0, 0.0);
         activity.counters.since_analysis = 0;
         activity.bytes = bytes;
+        activity.at = at;
     }
 
     /// Returns a table that should be analyzed now. It is not returned again before a pause.

@@ -29,8 +29,9 @@ pub async fn load_statistics(cache: &StatisticsCache, txn: &Transaction) -> Resu
             rows::rows_of(txn, table).await?.iter().filter(|found| Some(since) < found.version)
         {
             let new = TableStatistics::decode(&found.row).map_err(rows::corrupted)?;
-            if cache.analyzed(new.table).is_none_or(|old| *old != new) {
-                cache.put(new);
+            let version = found.version.unwrap_or_default();
+            if cache.lacks(&new, version) {
+                cache.put(new, version);
             }
         }
     }

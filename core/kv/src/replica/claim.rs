@@ -23,9 +23,8 @@ impl Replica {
         let term = self.enter().await?;
         let ClaimBody { locks, spans } = body;
         self.check_fence(locks.index_ref)?;
-        let (versions, tokens) = self.lock_and_read(term, locks).await?;
+        let (versions, tokens) = self.lock_and_read(term, locks, true).await?;
         self.still(term)?;
-        self.leader.borrow_mut().locks.claim(locks.txn.id, &locks.keys);
         let seen = versions.into_iter().map(|version| version.map(|version| version.at));
         let mut page =
             ClaimPage { locks: tokens.into_iter().zip(seen).collect(), ..ClaimPage::default() };

@@ -57,7 +57,7 @@ impl Replica {
             return Ok(ShardResponse::Versions { versions, tokens: Vec::new() });
         }
         self.check_fence(body.index_ref)?;
-        let (versions, tokens) = self.lock_and_read(term, body).await?;
+        let (versions, tokens) = self.lock_and_read(term, body, false).await?;
         Ok(ShardResponse::Versions { versions, tokens })
     }
 
@@ -265,10 +265,12 @@ impl Replica {
     }
 
     /// Locks keys and returns their newest versions. Protects them up to the reader's timestamp in the timestamp cache.
+    /// With `are_claims`, the locks are claims of new index entries.
     pub(super) async fn lock_and_read(
         &self,
         term: u64,
         body: &GetBody,
+        are_claims: bool,
     ) -> Result<(Vec<Option<StoredVersion>>, Vec<LockToken>), ReplicaError> {
         let GetBody { txn, index_ref, ref keys, at, last_batch, lock, wait } = *body;
         if wait == Wait::No {
@@ -280,6 +282,9 @@ impl Replica {
         loop {
             let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
             let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
+            if are_claims {
+                self.leader.borrow_mut().locks.claim(txn.id, keys);
+            }
             let mut tokens = self.lock_keys(term, txn, keys, lock, wait).await?;
             self.confirm(term).await?;
             self.leader.borrow_mut().tscache.raise_keys(keys.iter(), at, txn.id);

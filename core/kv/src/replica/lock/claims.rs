@@ -25,9 +25,12 @@ impl LockTable {
         }
     }
 
-    /// Makes the keys that a transaction has locked its claims.
+    /// Makes the locks of a transaction on these keys its claims, also those that it gets later. So a lock is listed from its
+    /// grant on, and no later claim misses it.
     pub fn claim(&mut self, txn: TxnId, keys: &[Key]) {
-        if let Some(held) = self.held.get_mut(&txn) {
+        if !keys.is_empty() && !self.ended.contains(&txn) {
+            let held = self.held.entry(txn).or_default();
+            held.at = self.now;
             held.claims.extend(keys.iter().cloned());
         }
     }

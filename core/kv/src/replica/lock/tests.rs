@@ -311,3 +311,17 @@ fn an_advisory_lock_expires_only_if_a_later_report_omits_its_holder() {
         assert_eq!(table.mode_of(holder.id, &key), mode, "after {report:?}");
     }
 }
+
+#[test]
+fn a_claim_is_listed_as_soon_as_its_lock_is_granted() {
+    let mut table = LockTable::new(1);
+    let key = Key::from(b"entry".to_vec());
+    let [first, second] = [1, 2].map(|number| TxnId { number, ..TxnId::default() });
+    let span = shardforge_base::key::Span::point(key.clone());
+    table.claim(first, std::slice::from_ref(&key));
+    assert_eq!(table.rivals(second, &span, 9), []);
+    let holder = TxnRef { id: first, start: Default::default(), replays: 0 };
+    table.acquire(holder, &key, LockMode::Exclusive, false, Mono::default()).unwrap();
+    assert_eq!(table.rivals(second, &span, 9).len(), 1);
+    assert_eq!(table.inconsistency(), None);
+}

@@ -541,9 +541,12 @@ impl Transaction {
             }
         };
 
-        // Withdraw the report.
+        // Withdraw the report. The wait is over, so a cycle that contains it is no deadlock.
         if reported.is_some() {
-            Box::pin(self.name_blockers(Vec::new())).await?;
+            match Box::pin(self.name_blockers(Vec::new())).await {
+                Err(TxnError::Deadlock(_)) => {}
+                withdrawn => withdrawn?,
+            }
         }
         result
     }

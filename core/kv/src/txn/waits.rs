@@ -19,7 +19,7 @@ use crate::knob;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, ShardWrite, Wait};
 use shardforge_base::error::SqlError;
-use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId};
+use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -204,6 +204,20 @@ impl Transaction {
             self.source.ask(SYSTEM_SHARD, body).await?;
         }
         self.may_lock_in(SYSTEM_SHARD);
-        self.name_blockers(blockers).await
+        match self.name_blockers(blockers.clone()).await {
+            // The report may have taken so long that its blockers have given their locks back.
+            Err(TxnError::Deadlock(_)) if !Box::pin(self.waits_for(shard, &blockers)).await? => {
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Whether the transaction still waits for one of these others in a shard.
+    async fn waits_for(&self, shard: ShardId, others: &[TxnId]) -> Result<bool, TxnError> {
+        let response = self.source.ask(shard, RequestBody::Blockers { txn: self.id }).await?;
+        Ok(
+            matches!(response, ShardResponse::Users(now) if now.iter().any(|txn| others.contains(txn))),
+        )
     }
 }

@@ -569,11 +569,11 @@ impl Session {
     }
 
     /// Protects suspended portals from what command numbers do not hide: bulk loads and schema changes. Before a statement
-    /// that is not planned, the portals read their remaining rows into memory.
+    /// that may change definitions, the portals read their remaining rows into memory.
     pub(crate) async fn settle_portals(&mut self, next: &Statement) -> Result<(), SqlError> {
         if let Some(open) =
             self.transactions.open.as_ref().filter(|open| open.routines.borrow().has_queries())
-            && next.properties().runner != Runner::Plan
+            && may_change_definitions(next)
         {
             Box::pin(self.finish_routine_queries(&Rc::clone(open))).await?;
         }
@@ -583,7 +583,9 @@ impl Session {
         if !self.portals.values().any(running) {
             return Ok(());
         }
-        if let (Some(open), Runner::Plan) = (&self.transactions.open, next.properties().runner) {
+        if let Some(open) =
+            self.transactions.open.as_ref().filter(|_| !may_change_definitions(next))
+        {
             open.end_bulk_loads();
             return Ok(());
         }
@@ -657,4 +659,13 @@ fn unsupported_type(oid: u32) -> SqlError {
 /// Whether only the catalog can describe the type with an OID.
 fn is_in_catalog(oid: u32) -> bool {
     USER_TYPES_START <= oid || is_standard_domain(oid)
+}
+
+/// Whether a statement is a schema change, or a DO block that may contain one.
+fn may_change_definitions(statement: &Statement) -> bool {
+    match statement {
+        Statement::Explain(explain) => explain.create.is_some() || !explain.has_plan,
+        Statement::Lock(_) => false,
+        other => other.properties().runner == Runner::Schema,
+    }
 }

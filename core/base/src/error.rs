@@ -334,6 +334,27 @@ impl SqlError {
                 .sum::<usize>()
     }
 
+    /// Shortens each of its texts to 1 MiB. Call it before the error is sent.
+    #[must_use]
+    pub fn shortened(self) -> Self {
+        const TEXT_BYTES_MAX: usize = 1 << 20;
+        if self.size_bytes() <= TEXT_BYTES_MAX {
+            return self;
+        }
+        self.with(|fields| {
+            let names =
+                [&mut fields.table, &mut fields.column, &mut fields.constraint, &mut fields.schema];
+            let others =
+                [&mut fields.detail, &mut fields.hint, &mut fields.data_type, &mut fields.context];
+            let query = fields.query.as_mut().map(|(text, _)| text);
+            let optional = names.into_iter().chain(others).flatten().chain(query);
+            for text in optional.chain([&mut fields.message]) {
+                text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+                text.shrink_to_fit();
+            }
+        })
+    }
+
     /// Removes the position. Use this if it refers to another text than the client's statement.
     #[must_use]
     pub fn without_position(self) -> Self {

@@ -1,6 +1,7 @@
 //! SQL cursors: DECLARE, FETCH, MOVE and CLOSE. A cursor is a portal, as in PostgreSQL, so that the extended protocol can
 //! describe and execute it.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use crate::declared::{Declared, SharedCursor};
@@ -198,8 +199,11 @@ impl Session {
         let inbox = Rc::clone(&self.inbox);
         let mut cursor = cursor.enter()?;
         loop {
-            let next = cursor.next_rows(direction, output.count);
-            let rows = Self::guarded(&inbox, self.statement_expiry(), next).await;
+            let expiry = self.statement_expiry();
+            let rows = {
+                let next = pin!(cursor.next_rows(direction, output.count));
+                Self::guarded(&inbox, expiry, self.with_notices(next)).await
+            };
             // The settings that a query changes apply only to the role that has declared it.
             let context = Rc::clone(cursor.context());
             if context.facts.user.oid != self.role().oid {

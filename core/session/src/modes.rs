@@ -102,7 +102,7 @@ impl Session {
             self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
         }
         let context = self.context(open, &Rc::from([]));
-        let result = set_constraints(names, deferred, &context).await;
+        let result = self.with_notices(pin!(set_constraints(names, deferred, &context))).await;
         self.conclude(&context).and(result)?;
         Ok("SET CONSTRAINTS".to_owned())
     }

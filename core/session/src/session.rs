@@ -222,8 +222,10 @@ impl Session {
                 }
                 self.ready();
                 self.in_extended_batch = false;
-                if self.replies.is_burst() {
-                    Box::pin(self.flush_and_wait()).await;
+                if self.replies.is_burst()
+                    && let Err(end) = Box::pin(self.flush_and_wait()).await
+                {
+                    return end;
                 }
                 continue;
             }
@@ -251,7 +253,7 @@ impl Session {
             if !self.just_parsed.as_mut().is_some_and(|parsed| parsed.delays_replies(&request))
                 && self.replies.is_burst()
             {
-                Box::pin(self.flush_and_wait()).await;
+                Box::pin(self.flush_and_wait()).await?;
             }
             return Ok(request);
         }
@@ -268,25 +270,36 @@ impl Session {
         if request.is_ok()
             && (self.replies.is_blocked() || self.replies.is_burst() && self.just_parsed.is_none())
         {
-            Box::pin(self.flush_and_wait()).await;
+            Box::pin(self.flush_and_wait()).await?;
         }
         request
     }
 
-    /// Sends the buffered replies between two messages. Waits while the client has too much unsent data, unless the session must end.
-    async fn flush_and_wait(&mut self) {
+    /// Sends the buffered replies between two messages. Waits while the client has too much unsent data.
+    async fn flush_and_wait(&mut self) -> Flow {
         self.replies.flush();
-        if self.replies.is_blocked() {
-            let mut drained = self.replies.drained();
-            poll_fn(|task| {
-                self.inbox.watch(task.waker());
-                let must_end = self.inbox.is_disconnected()
-                    || self.inbox.is_terminated()
-                    || self.inbox.is_overflown()
-                    || self.listener.is_full();
-                if must_end { Poll::Ready(()) } else { drained.as_mut().poll(task) }
-            })
-            .await;
+        if !self.replies.is_blocked() {
+            return Ok(());
+        }
+        let mut drained = self.replies.drained();
+        let wait = poll_fn(|task| {
+            self.inbox.watch(task.waker());
+            if self.inbox.is_disconnected() {
+                Poll::Ready(Err(End::Quietly))
+            } else if self.inbox.is_terminated() {
+                Poll::Ready(Err(self.end_of(Signal::Stopped)))
+            } else if self.inbox.is_overflown() || self.listener.is_full() {
+                Poll::Ready(Ok(())) // the next request ends the session
+            } else {
+                drained.as_mut().poll(task).map(Ok)
+            }
+        });
+        match self.transaction_deadline().filter(|_| self.transactions.block != Block::Idle) {
+            None => wait.await,
+            Some(end) => {
+                let waited = self.services.clock.timeout_at(end, wait).await;
+                waited.unwrap_or_else(|_| Err(End::Fatal(transaction_timed_out())))
+            }
         }
     }
 

@@ -199,12 +199,12 @@ impl Session {
     }
 }
 
-/// Replaces internal error codes by those that clients see.
+/// Replaces internal error codes by those that clients see, and shortens long texts.
 fn shown(mut error: SqlError) -> SqlError {
     if matches!(error.state, sqlstate::STATEMENT_RETRY | sqlstate::SCHEMA_RETRY) {
         error.state = sqlstate::SERIALIZATION_FAILURE;
     }
-    error
+    error.shortened()
 }
 
 /// Removes a comment at the end, such as one with a `traceparent`, which would keep each statement out of the plan cache. If it

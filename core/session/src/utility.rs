@@ -274,7 +274,9 @@ impl Session {
                 let began = self.services.clock.now().mono;
                 let (plan, context) =
                     Box::pin(self.inner_plan(&wanted.statement, request, open)).await?;
-                let lines = explain::explain(wanted, plan, began, ddl::run_planned, &context).await;
+                let mut work =
+                    Box::pin(explain::explain(wanted, plan, began, ddl::run_planned, &context));
+                let lines = self.with_notices(work.as_mut()).await;
                 let lines = self.conclude(&context).and(lines)?;
                 self.send_table(
                     &[plain("QUERY PLAN", explain::result_type(wanted))],
@@ -498,7 +500,8 @@ impl Session {
         if let (None, Some(fields)) = (&request.formats, &plan.fields) {
             self.replies.push(ClientReply::RowDescription(describe(fields, &Formats::All(0))));
         }
-        let mut cursor = shardforge_execute::cursor::Cursor::start(&plan, &context).await?;
+        let mut work = Box::pin(shardforge_execute::cursor::Cursor::start(&plan, &context));
+        let mut cursor = self.with_notices(work.as_mut()).await?;
         let completion = self.send_rows(&mut cursor, request.formats.as_ref(), 0).await?;
         self.conclude(&context)?;
         Ok(completion)

@@ -165,3 +165,26 @@ fn the_batches_of_suspended_portals_count_for_their_session() {
     });
     assert!(first_failure.is_some_and(|number| 10 < number), "{first_failure:?}");
 }
+
+#[test]
+fn a_transaction_times_out_while_its_session_waits_for_the_client() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "set transaction_timeout = 5000");
+    world.query(&client, "begin");
+    client.received.is_stalled.set(true);
+    let notice = "do $$ begin raise notice '%', repeat('x', 30000); end $$";
+    (0..40).for_each(|_| client.send(ClientRequest::Query(notice.to_owned())));
+    world.run();
+    assert!(!client.received.closed.get());
+    (0..6).for_each(|_| world.advance(std::time::Duration::from_secs(1)));
+    assert!(client.received.closed.get());
+}
+
+#[test]
+fn a_long_error_is_shortened() {
+    let mut world = World::new();
+    let client = world.client();
+    let answer = world.query(&client, "do $$ begin raise '%', repeat('é', 3000000); end $$");
+    assert!(answer.starts_with("ERROR P0001: éé") && answer.len() < 1_100_000, "{}", answer.len());
+}

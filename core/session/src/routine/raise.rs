@@ -3,6 +3,7 @@
 use super::frame::{CallFrame, TypedValue, VariableSlot};
 use super::step::CodeFlow;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::work;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::plpgsql::condition_state;
 use shardforge_parser::plpgsql::program::{CodeBlock, CodeStep, RaiseStep, SiteId};
@@ -232,6 +233,8 @@ impl CallFrame {
                     "RAISE statement option cannot be null",
                 ));
             };
+            work::charge_bytes(text.len());
+            self.context.pause_if_spent().await;
             let field = match name.as_str() {
                 "message" => &mut message,
                 "errcode" => &mut condition,

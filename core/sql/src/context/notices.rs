@@ -73,6 +73,7 @@ impl ExecContext {
             }
             _ => notice, // has its context
         };
+        let notice = notice.shortened();
         let is_small = notice.size_bytes() <= NOTICE_BYTES_MAX / NOTICES_MAX;
         let bytes = queue.bytes.get() + notice.size_bytes();
         if (is_small || bytes <= NOTICE_BYTES_MAX)

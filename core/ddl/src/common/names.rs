@@ -150,7 +150,7 @@ pub(crate) fn check_no_type(
     ))
 }
 
-/// Fails if a name has a schema that does not exist.
+/// Fails if a name has a schema that does not exist, or that the role may not use.
 fn check_schema(
     context: &ExecContext,
     catalog: &Catalog,
@@ -159,6 +159,10 @@ fn check_schema(
     match schema_of(context, name) {
         Some(schema) if !catalog.has_schema(context.facts.database.oid, &schema) => {
             Err(no_schema(&schema))
+        }
+        // Other sessions get their own error for temporary objects.
+        Some(schema) if !is_temporary(&schema) => {
+            authorizer::authorize_schema(context, catalog, &schema, privilege::USAGE)
         }
         _ => Ok(()),
     }

@@ -281,6 +281,11 @@ pub fn resolve_reference(
     };
     let table = ObjectName { parts: name.parts[..name.parts.len() - 1].to_vec() };
     if !table.parts.is_empty()
+        && let Some(schema) = table.schema()
+    {
+        names.use_schema(&schema.text)?;
+    }
+    if !table.parts.is_empty()
         && let Some(DataType::Row(row)) = names.scope().and_then(|scope| scope.row_type(&table))
         && let Some((_, ty)) = row.fields.iter().find(|(field, _)| *field == name.name().text)
     {

@@ -84,6 +84,19 @@ pub(crate) fn to_regtype(context: &ExecContext, name: &str) -> Outcome {
     Ok(find_type(context, name)?.map_or(Datum::Null, Datum::Oid))
 }
 
+/// Fails with 42501 if a name has a schema that the role may not use.
+fn authorize_usage(
+    context: &ExecContext,
+    catalog: &Catalog,
+    schema: Option<&str>,
+) -> Result<(), SqlError> {
+    let named = schema.filter(|name| *name != context.facts.temporary.schema());
+    match named.and_then(|name| catalog.schema(context.facts.database.oid, name)) {
+        Some(found) => context.authorize(catalog, Operation::Whole(privilege::USAGE), found.oid),
+        None => Ok(()),
+    }
+}
+
 fn invalid_name() -> SqlError {
     SqlError::new(sqlstate::INVALID_NAME, "invalid name syntax")
 }
@@ -272,12 +285,7 @@ pub(crate) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     let temporary =
         path.iter().find(|path_schema| schema == Some(PG_TEMP) && is_temporary(path_schema));
     let schema = temporary.map(String::as_str).or(schema);
-    let named = schema.filter(|name| *name != context.facts.temporary.schema());
-    if let Some(named_schema) =
-        named.and_then(|name| catalog.schema(context.facts.database.oid, name))
-    {
-        context.authorize(&catalog, Operation::Whole(privilege::USAGE), named_schema.oid)?;
-    }
+    authorize_usage(context, &catalog, schema)?;
     if let Some(view) = views::find_view(scope(context, &catalog), schema, name) {
         return Ok(Some(view.oid));
     }
@@ -332,6 +340,7 @@ pub(crate) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>
     }) {
         return Ok(None);
     }
+    authorize_usage(context, &catalog, name.name.schema().map(|schema| schema.text.as_str()))?;
     let oid = rules_in(&name, &scope)
         .domain
         .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));

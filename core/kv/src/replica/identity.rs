@@ -63,9 +63,11 @@ impl Replica {
         for _ in 0..knob::identity_versions_max() {
             // This read also finds the earlier batches of a spilled transaction.
             let request = versions_at(family, std::slice::from_ref(key), above.previous());
+            // An aborted batch may be removed with its state during the read, so the states are taken first.
+            let states = self.ports.machine.spills().states().clone();
             let older = expect_versions(self.pinned(term, request).await?, 1).pop().flatten();
             let Some(older) = older else { return Ok(end) };
-            match self.ports.machine.spills().states().get(&older.timestamp).copied() {
+            match states.get(&older.timestamp).copied() {
                 Some(BatchState::Aborted | BatchState::Pending(_)) => {}
                 Some(BatchState::Committed(at)) if at <= body.at => return Ok(end),
                 None if older.timestamp <= body.at => return Ok(end),

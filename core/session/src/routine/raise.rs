@@ -218,13 +218,16 @@ impl CallFrame {
             error.message.push_str(part);
             if let Some(site) = raise.arguments.get(at) {
                 let text = self.context.holding(error.size_bytes(), self.text(*site)).await?;
-                error.message.push_str(text.as_deref().unwrap_or("<NULL>"));
-                check_size(error.message.len())?;
+                let text = text.as_deref().unwrap_or("<NULL>");
+                check_size(error.message.len() + text.len())?;
+                error.message.push_str(text);
+                work::charge_bytes(text.len());
+                self.context.pause_if_spent().await;
             }
         }
 
         // Apply the options of USING. Each field can be set only once.
-        let mut message = (!raise.format.is_empty()).then(|| error.message.clone());
+        let mut message = (!raise.format.is_empty()).then(|| std::mem::take(&mut error.message));
         for (name, site) in &raise.options {
             let held = error.size_bytes() + message.as_ref().map_or(0, String::len);
             let Some(text) = self.context.holding(held, self.text(*site)).await? else {

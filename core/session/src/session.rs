@@ -255,6 +255,13 @@ impl Session {
             {
                 Box::pin(self.flush_and_wait()).await?;
             }
+            // A transaction of a pipeline queues for admission like one whose message comes later.
+            let clock = &self.services.clock;
+            if self.transactions.open.is_none() && !self.in_extended_batch && 0 < clock.held_count()
+            {
+                clock.set_class(TaskClass::Starting);
+                clock.yield_now().await;
+            }
             return Ok(request);
         }
         if !self.in_extended_batch {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::time::Mono;
 use shardforge_core::knob::Knobs;
+use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::limits::MachineLimits;
 use shardforge_io_sim::{ClientScript, Fault, Next, Outcome, World};
@@ -53,6 +54,21 @@ impl ClientScript for Repeater {
         }
         self.answers = None;
         Next::Done
+    }
+}
+
+/// Sends this many statements at once after its login.
+struct Pipeline(usize);
+
+impl ClientScript for Pipeline {
+    fn next(&mut self, _now: Mono, _outcome: Outcome) -> Next {
+        Next::Sleep(60 * SECOND)
+    }
+
+    fn received(&mut self, reply: &ClientReply) -> Vec<ClientRequest> {
+        let is_ready = matches!(reply, ClientReply::ReadyForQuery(_));
+        let count = if is_ready { std::mem::take(&mut self.0) } else { 0 };
+        (0..count).map(|_| ClientRequest::Query(SHORT.into())).collect()
     }
 }
 
@@ -130,6 +146,22 @@ fn hundreds_of_clients_cause_no_election_and_do_not_delay_a_cheap_one() {
     assert!(read < SECOND / 10, "{read:?}");
     let (_, read, is_calm) = load(600, &[("round_units", u32::MAX)]);
     assert!(!is_calm && SECOND / 2 < read, "the load is too low to need admission: {read:?}");
+}
+
+#[test]
+fn pipelines_do_not_delay_a_cheap_client() {
+    let (mut world, leader) = three_nodes(&[]);
+    world.host_mut(leader).unwrap().slowness = 10;
+    for _ in 0..200 {
+        world.add_client_at(leader, &[], Box::new(Pipeline(30)));
+    }
+    world.run_for(SECOND);
+    let point = "SELECT n FROM t WHERE id = '00000000-0000-0000-0000-000000000000'";
+    let reads = repeat(&mut world, leader, 1, point, 4 * SECOND);
+    let mut times = finish(&mut world, &reads).remove("").unwrap();
+    times.sort();
+    let median = times[times.len() / 2];
+    assert!(median < SECOND / 10, "{median:?}");
 }
 
 #[test]

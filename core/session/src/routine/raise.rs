@@ -278,7 +278,7 @@ impl CallFrame {
         };
         // Only the client gets the message, because the server's log never contains values.
         self.context.notice(severity, error);
-        self.context.facts.objects.notices.room().await;
+        self.context.facts.objects.notices.space().await;
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ pub struct NoticeQueue {
     bytes: Cell<usize>,
     /// Whether the session polls the statement now, and will empty the queue if the statement waits.
     pub is_served: Cell<bool>,
-    /// The routine that waits in [`Self::room`].
+    /// The routine that waits in [`Self::space`].
     waiter: RefCell<Option<Waker>>,
 }
 
@@ -34,7 +34,7 @@ impl NoticeQueue {
     }
 
     /// Waits until the session has taken the notices, if there are many.
-    pub async fn room(&self) {
+    pub async fn space(&self) {
         poll_fn(|task| {
             let is_burst =
                 NOTICES_MAX / 2 <= self.notices.borrow().len() || BURST_BYTES <= self.bytes.get();

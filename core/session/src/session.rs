@@ -20,7 +20,7 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit::STATEMENT_HEAP_MIN;
 use shardforge_base::time::Mono;
-use shardforge_kv::step::{Sleep, StepHandle, TaskClass};
+use shardforge_kv::step::{Sleep, StepHandle, TaskClass, Yield};
 use shardforge_kv::txn::advisory::AdvisoryLocks;
 use shardforge_kv::txn::notify::Listener;
 use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
@@ -227,6 +227,9 @@ impl Session {
                 {
                     return end;
                 }
+                if self.must_queue() {
+                    self.queue().await;
+                }
                 continue;
             }
             let request = match self.next_request().await {
@@ -255,12 +258,8 @@ impl Session {
             {
                 Box::pin(self.flush_and_wait()).await?;
             }
-            // A transaction of a pipeline queues for admission like one whose message comes later.
-            let clock = &self.services.clock;
-            if self.transactions.open.is_none() && !self.in_extended_batch && 0 < clock.held_count()
-            {
-                clock.set_class(TaskClass::Starting);
-                clock.yield_now().await;
+            if self.must_queue() {
+                self.queue().await;
             }
             return Ok(request);
         }
@@ -280,6 +279,20 @@ impl Session {
             Box::pin(self.flush_and_wait()).await?;
         }
         request
+    }
+
+    /// Whether the next transaction of a pipeline queues for admission, like one whose message comes later.
+    /// Statements that never wait would otherwise keep the node until the pipeline ends.
+    #[inline]
+    fn must_queue(&self) -> bool {
+        self.transactions.open.is_none()
+            && !self.in_extended_batch
+            && self.services.clock.is_overloaded()
+    }
+
+    fn queue(&self) -> Yield {
+        self.services.clock.set_class(TaskClass::Starting);
+        self.services.clock.yield_now()
     }
 
     /// Sends the buffered replies between two messages. Waits while the client has too much unsent data.

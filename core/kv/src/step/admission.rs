@@ -9,8 +9,9 @@
 //! Fair queueing (Demers et al., SIGCOMM 1989), ordered by start times because a cost is only known afterwards. CockroachDB's
 //! admission control also prefers running transactions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
+use super::fair_queue::FairQueue;
 use super::task::TaskId;
 use crate::knob;
 
@@ -36,20 +37,22 @@ pub(super) struct FairShare {
     start: u64,
     /// Its work since its last transaction began.
     pub(super) cost_units: u64,
+    /// The work of its last poll.
+    pub(super) poll_units: u64,
 }
 
 /// The held tasks, and the work of the present round.
 #[derive(Default)]
 pub(super) struct HeldTasks {
     used_units: u64,
-    running: VecDeque<TaskId>,
+    running: FairQueue,
     /// By virtual time, and then by arrival. Each task has the cost of its last transaction.
     starting: BTreeMap<(u64, u64), (TaskId, u64)>,
     /// The units that each waiting session would have got if all ran at the same time.
     virtual_time: u64,
     arrivals: u64,
-    /// The rounds in a row in which new transactions have waited for running ones.
-    rounds_of_running: u32,
+    /// The rounds in a row in which new transactions have waited for running ones. A long round counts as several.
+    rounds_of_running: u64,
 }
 
 impl HeldTasks {
@@ -80,21 +83,21 @@ impl HeldTasks {
             share.start = self.virtual_time.max(share.start.min(self.virtual_time) + cost);
             self.starting.insert((share.start, self.arrivals), (id, cost));
         } else {
-            self.running.push_back(id);
+            self.running.push(id, share.poll_units);
         }
     }
 
     pub(super) fn begin_round(&mut self) {
-        self.used_units = 0;
+        let rounds = (std::mem::take(&mut self.used_units) / knob::round_units()).max(1);
         self.rounds_of_running = match self.starting.is_empty() || self.prefers_starts() {
             true => 0,
-            false => self.rounds_of_running + 1,
+            false => self.rounds_of_running + rounds,
         };
     }
 
     /// Whether the present round belongs to new transactions.
     fn prefers_starts(&self) -> bool {
-        knob::start_rounds_max() <= self.rounds_of_running
+        u64::from(knob::start_rounds_max()) <= self.rounds_of_running
     }
 
     /// Removes the next task. Returns `None` if none is held or the round is used up.
@@ -104,7 +107,7 @@ impl HeldTasks {
             return None;
         }
         if !self.running.is_empty() && (self.starting.is_empty() || !self.prefers_starts()) {
-            return self.running.pop_front();
+            return self.running.pop();
         }
         let (_, (id, cost)) = self.starting.pop_first()?;
         self.virtual_time += cost.div_ceil(self.starting.len() as u64 + 1);
@@ -193,6 +196,48 @@ mod tests {
             wakes.iter().for_each(|wake| wake());
             assert_eq!(String::from_iter((0..4).map(|_| bench.round())), order);
         }
+    }
+
+    #[test]
+    fn long_polls_count_as_many_rounds() {
+        let mut bench = Bench::new();
+        let units = knob::round_units() * u64::from(knob::start_rounds_max());
+        let long = ['a', 'b', 'c'].map(|name| bench.task(name, TaskClass::Running, units));
+        let new = bench.task('n', TaskClass::Starting, 1);
+        long.iter().for_each(|wake| wake());
+        new();
+        assert_eq!([bench.turn(), bench.turn(), bench.round()], ["a", "", "nb"]);
+    }
+
+    #[test]
+    fn short_polls_of_running_transactions_overtake_long_ones() {
+        let mut bench = Bench::new();
+        let units = 4 * knob::round_units();
+        let costs = [('a', units), ('b', units), ('c', units), ('x', 1)];
+        let wakes = costs.map(|(name, units)| bench.task(name, TaskClass::Running, units));
+        for order in ["abcx", "axbc"] {
+            wakes.iter().for_each(|wake| wake());
+            let first = bench.turn() + &bench.turn();
+            assert_eq!(first + &String::from_iter((0..4).map(|_| bench.round())), order);
+        }
+    }
+
+    #[test]
+    fn background_tasks_get_equal_time_whatever_the_length_of_their_polls() {
+        let mut bench = Bench::new();
+        for (name, slices) in [('l', 4), ('s', 1)] {
+            let step = bench.stepper.handle().clone();
+            let names = Rc::clone(&bench.names);
+            bench.stepper.spawn(async move {
+                for _ in 0..20 {
+                    names.borrow_mut().push(name);
+                    work::charge(slices * work::SLICE_UNITS);
+                    step.pause().await;
+                }
+            });
+        }
+        let order = String::from_iter((0..20).map(|_| bench.round()));
+        assert!(order.contains("lsssslssssl"), "{order}");
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! Handle to a stepper, with which tasks start other tasks, sleep and read the time.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,9 +8,11 @@ use std::time::Duration;
 
 use super::admission::{HeldTasks, TaskClass};
 use super::ambient;
+use super::fair_queue::FairQueue;
 use super::slow_clock::SlowClock;
 use super::task::{JoinState, ReadyQueue, TaskHandle, TaskId, TaskTable, supervised};
 use super::timer::{Pause, Sleep, Timeout, TimerQueue, Yield};
+use crate::knob;
 use shardforge_base::rng::Rng;
 use shardforge_base::time::{Mono, Now};
 use shardforge_base::work;
@@ -28,13 +29,15 @@ pub(super) struct StepperState {
     pub(super) timers: RefCell<TimerQueue>,
     pub(super) ready: Arc<ReadyQueue>,
     /// Background tasks that are ready, in the order in which they are polled. Each is contained once.
-    pub(super) background: RefCell<VecDeque<TaskId>>,
+    pub(super) background: RefCell<FairQueue>,
     pub(super) admission: RefCell<HeldTasks>,
     /// The task that is being polled.
     pub(super) current: Cell<Option<TaskId>>,
     /// The value of `work::total` at which the slice of the current task began, as if the task had run without
     /// interruption since.
     pub(super) slice_began: Cell<u64>,
+    /// The value of `work::total` at which the present poll began.
+    pub(super) poll_began: Cell<u64>,
     rng: RefCell<Rng>,
 }
 
@@ -58,6 +61,7 @@ impl StepHandle {
             admission: RefCell::default(),
             current: Cell::new(None),
             slice_began: Cell::new(0),
+            poll_began: Cell::new(0),
             rng: RefCell::new(rng),
         }))
     }
@@ -175,6 +179,13 @@ impl StepHandle {
     /// Returns the number of tasks that wait for admission.
     pub fn held_count(&self) -> usize {
         self.0.admission.borrow().len()
+    }
+
+    /// Whether tasks wait for admission, or the running one has computed for a whole round without a wait.
+    #[inline]
+    pub fn is_overloaded(&self) -> bool {
+        0 < self.held_count()
+            || knob::round_units() <= work::total().wrapping_sub(self.0.poll_began.get())
     }
 
     /// Runs `work`. Background tasks that it wakes are polled once among the foreground tasks.

@@ -15,7 +15,8 @@
 //!
 //! # Invariants
 //!
-//! * Foreground tasks that are not held are polled in the order in which they were woken, and so are background tasks.
+//! * Foreground tasks that are not held are polled in the order in which they were woken.
+//! * So are background tasks, unless their last poll has lasted two slices or more.
 //! * Due timers fire in the order of (deadline, creation).
 //! * Time never goes back, and does not change while tasks run.
 
@@ -24,6 +25,7 @@ pub mod ambient;
 pub mod cells;
 pub mod channel;
 pub mod event;
+mod fair_queue;
 mod handle;
 mod mutex;
 pub mod node_mutex;

@@ -142,15 +142,13 @@ impl Stepper {
         let (is_background, class) = shared.tasks.borrow_mut().priority(id);
         if is_background {
             let mut background = shared.background.borrow_mut();
-            match (urgent, background.iter().position(|task_id| *task_id == id)) {
-                (true, Some(at)) => drop(background.remove(at)),
-                (true, None) => {}
-                (false, Some(_)) => return true,
-                (false, None) => {
-                    background.push_back(id);
-                    return true;
+            if !urgent {
+                if !background.contains(id) {
+                    background.push(id, shared.tasks.borrow_mut().poll_units(id));
                 }
+                return true;
             }
+            background.remove(id);
         }
         if class == TaskClass::System || shared.admission.borrow().is_open() {
             return false;
@@ -165,7 +163,7 @@ impl Stepper {
         let end = work::total().saturating_add(work::SLICE_UNITS);
         let mut polls = 0;
         while polls < polls_max && work::total() < end {
-            let next = self.handle.shared().background.borrow_mut().pop_front();
+            let next = self.handle.shared().background.borrow_mut().pop();
             let Some(id) = next else { break };
             polls += usize::from(self.poll(id));
         }
@@ -179,14 +177,16 @@ impl Stepper {
         let began = work::total();
         running.unqueue();
         shared.current.set(Some(id));
+        shared.poll_began.set(began);
         shared.slice_began.set(began.wrapping_sub(running.used));
         work::begin_slice(running.used);
         let outcome = running.future.as_mut().poll(&mut Context::from_waker(&running.waker));
         shared.current.set(None);
         running.used = work::total().wrapping_sub(shared.slice_began.get());
+        running.share.poll_units = work::total().wrapping_sub(began);
         if class != TaskClass::System {
             running.share.cost_units +=
-                shared.admission.borrow_mut().charge(work::total().wrapping_sub(began));
+                shared.admission.borrow_mut().charge(running.share.poll_units);
         }
         // The table is not borrowed while the future is dropped, because its destructors may use it.
         let ended = match outcome {
@@ -227,7 +227,7 @@ impl Drop for Stepper {
             let timers = self.handle.shared().timers.borrow_mut().clear();
             drop(timers);
             self.handle.shared().ready.clear();
-            self.handle.shared().background.borrow_mut().clear();
+            self.handle.shared().background.take();
             self.handle.shared().admission.take();
         };
         if ambient::is_entered() {

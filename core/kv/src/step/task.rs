@@ -181,6 +181,12 @@ impl TaskTable {
         self.slot(id).map(|slot| (slot.background, slot.class)).unwrap_or_default()
     }
 
+    /// Returns the work of a task's last poll.
+    pub(super) fn poll_units(&mut self, id: TaskId) -> u64 {
+        let running = self.slot(id).and_then(|slot| slot.running.as_ref());
+        running.map_or(0, |running| running.share.poll_units)
+    }
+
     /// Marks a task as held and returns its share. Returns `None` if it is held already.
     pub(super) fn hold(&mut self, id: TaskId) -> Option<&mut FairShare> {
         let slot = self.slot(id).filter(|slot| !slot.is_held)?;

@@ -47,8 +47,12 @@ impl ClientScript for RetryClient {
                 }
             }
             Outcome::Failed { error, .. } => {
-                self.progress.borrow_mut().last_error =
-                    format!("{} ({})", error.message, error.state.as_str());
+                self.progress.borrow_mut().last_error = format!(
+                    "{} ({}) {}",
+                    error.message,
+                    error.state.as_str(),
+                    error.detail.as_deref().unwrap_or("")
+                );
                 return Next::Sleep(Duration::from_millis(100));
             }
             Outcome::Connected | Outcome::Awake | Outcome::Lost => {}

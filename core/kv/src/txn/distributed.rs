@@ -126,7 +126,9 @@ impl Transaction {
         if knob::commit_parts_at_once() < shares.len() {
             // Each shard gets a part early, so that it does not close the timestamp before the others arrive.
             let mut seen = BTreeSet::new();
-            let later = Vec::from_iter(shares.extract_if(.., |share| !seen.insert(share.shard)));
+            let mut later =
+                Vec::from_iter(shares.extract_if(.., |share| !seen.insert(share.shard)));
+            later.sort_by_key(|share| share.shard != SYSTEM_SHARD);
             shares.extend(later);
         }
         let participants = shares.iter().map(|share| {
@@ -149,8 +151,13 @@ impl Transaction {
     /// [`TxnError::Unknown`] if a shard does not answer, so that the transaction may be committed.
     async fn prepare(&self, attempt: &mut Attempt) -> Result<Vec<(usize, Refusal)>, TxnError> {
         let count = attempt.shares.len();
-        for first in (0..count).step_by(knob::commit_parts_at_once()) {
-            let end = count.min(first + knob::commit_parts_at_once());
+        // The first part of a schema change makes all nodes read the catalog. They would push a part that is sent later.
+        let is_catalog = |share: &Share| attempt.catalog && share.shard == SYSTEM_SHARD;
+        let catalog_end = attempt.shares.iter().rposition(is_catalog).map_or(0, |last| last + 1);
+        let mut end = 0;
+        while end < count {
+            let first = end;
+            end = count.min(first + knob::commit_parts_at_once()).max(catalog_end);
             let writes = attempt.shares[first..end].iter().flat_map(|share| &share.writes);
             let bytes = writes.map(ShardWrite::bytes).sum::<usize>();
             attempt.deadline =

@@ -100,13 +100,20 @@ impl Binder<'_> {
             let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
             return Err(wrong_order(message, query));
         }
+        let mut locked = std::mem::take(&mut self.level().scope.locked);
+        // As in PostgreSQL, a row is complete before it is locked.
+        let precedes_lock =
+            !locked.is_empty() && !postponed.exprs.is_empty() && !postponed.has_sets;
+        if precedes_lock {
+            // A recheck takes the values of other tables from these columns.
+            exprs.extend((0..plan.width()).map(Expr::Column));
+        }
         if !postponed.exprs.is_empty() {
             for expr in postponed.exprs.iter_mut().chain(self.level().exprs()) {
                 carry(expr, plan.width(), &mut exprs);
             }
         }
         // The columns that identify the rows to be locked come last.
-        let mut locked = std::mem::take(&mut self.level().scope.locked);
         for table in &mut locked {
             exprs.push(Expr::Column(table.column));
             table.column = exprs.len() - 1;
@@ -116,6 +123,9 @@ impl Binder<'_> {
             plan = LogicalPlan::Distinct { input: Box::new(plan), on: self.row_keys(&fields)? };
         }
         plan = sorted(plan, &order, on, query)?;
+        if precedes_lock {
+            plan = self.complete(plan, std::mem::take(&mut postponed))?;
+        }
         if !locked.is_empty() {
             plan = LogicalPlan::Lock { input: Box::new(plan), tables: locked };
         }

@@ -128,6 +128,7 @@ impl RecheckPlanner<'_> {
             _ if table.is_none() => self.source(&columns, None),
             LogicalPlan::Scan { .. } => self.source(&columns, table),
             LogicalPlan::Limit { input, .. } if is_barrier => self.operator(input, columns),
+            LogicalPlan::Sort { input, .. } => self.operator(input, columns),
             // The row of a cursor stays its row.
             LogicalPlan::Filter { input, predicate }
                 if calls(predicate, FunctionId::CURRENT_OF) =>

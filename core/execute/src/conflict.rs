@@ -22,7 +22,7 @@ use crate::build::build;
 use crate::constraints::assigned_columns;
 use crate::dml::{Changed, hiding_view, key_columns};
 use crate::exclusion::{WAITS_MAX, is_excluded};
-use crate::partition::changed_in_use;
+use crate::partition::{changed_in_use, is_within, moved_by_conflict};
 use crate::row_id::{OldRow, changed_too_often};
 use crate::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use crate::stored_row::decoded;
@@ -178,6 +178,10 @@ impl<'a> Upsert<'a> {
                 }
             }
             self.add_batch(batch, returning, changed).await?;
+            if rows.peek().is_some() {
+                // These rows lock their other unique keys before the next one waits.
+                self.writer.finish().await?;
+            }
         }
         Ok(())
     }
@@ -413,6 +417,7 @@ impl<'a> Upsert<'a> {
         let mut wide: Row = old.values.iter().chain(excluded).cloned().collect();
         self.subqueries.append(&mut wide, self.run).await?;
         if !self.run.passes(update.filter.as_ref(), &wide).await? {
+            self.writer.skip(old);
             return Ok(None);
         }
         let mut new = old.values.clone();
@@ -423,6 +428,13 @@ impl<'a> Upsert<'a> {
             .await?
         {
             return Ok(None);
+        }
+        let table = &self.named.descriptor;
+        if table.parent.is_some()
+            && !table.has_parts()
+            && !Box::pin(is_within(table, &new, &self.run.context)).await?
+        {
+            return Err(moved_by_conflict());
         }
         if self.lock != LockMode::Exclusive
             && self.key_columns.iter().any(|at| old.values[*at] != new[*at])

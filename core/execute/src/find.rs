@@ -108,7 +108,9 @@ impl<'a> RowFinder<'a> {
                 let key = self.access.point(&values).0;
                 let row = WantedRow { access: self.access, key, version: None, lock };
                 let state = Box::pin(followed(&row, outcome?, wait, run)).await?;
+                let key = state.new_key().cloned();
                 let row = Box::pin(rescanned(source, subqueries, state, run)).await?;
+                Box::pin(txn.leave_unchanged(Vec::from_iter(key.filter(|_| row.is_none())))).await;
                 return Ok(Some(Vec::from_iter(row)));
             }
         };
@@ -199,6 +201,8 @@ struct Search<'a> {
     rechecker: Rechecker,
     /// The rows of the table that a join has returned for a change.
     used: BTreeSet<Key>,
+    /// The locked rows whose newest versions fail the conditions.
+    unmatched: Vec<Key>,
 }
 
 impl<'a> Search<'a> {
@@ -219,6 +223,7 @@ impl<'a> Search<'a> {
             locker,
             rechecker,
             used,
+            unmatched: Vec::new(),
         }
     }
 
@@ -227,6 +232,11 @@ impl<'a> Search<'a> {
         let is_serializable = run.context.open.isolation == Isolation::Serializable;
         let is_single = self.goes_row_by_row(run);
         if self.candidates.is_empty() {
+            // The caller has written all earlier rows. Another row of a join may have changed one of these.
+            if !self.unmatched.is_empty() {
+                Box::pin(run.context.open.txn.leave_unchanged(std::mem::take(&mut self.unmatched)))
+                    .await;
+            }
             if matches!(self.input, Input::End) {
                 return Ok(None);
             }
@@ -294,17 +304,19 @@ impl<'a> Search<'a> {
         state: RowState,
         run: &PlanState,
     ) -> Result<Option<WideRow>, SqlError> {
-        match self.source {
-            ChangeSource::Scan(source) => rescanned(source, &mut self.subqueries, state, run).await,
-            ChangeSource::Join(source) => {
-                let wide = self
-                    .rechecker
-                    .rows(source.recheck.as_deref(), wide, &[state], run)
-                    .await?
-                    .pop();
-                Ok(wide.and_then(|wide| Some((target_of(source, &wide)?, wide))))
+        let key = state.new_key().cloned();
+        let row = match self.source {
+            ChangeSource::Scan(source) => {
+                rescanned(source, &mut self.subqueries, state, run).await?
             }
-        }
+            ChangeSource::Join(source) => {
+                let recheck = source.recheck.as_deref();
+                let wide = self.rechecker.rows(recheck, wide, &[state], run).await?.pop();
+                wide.and_then(|wide| Some((target_of(source, &wide)?, wide)))
+            }
+        };
+        self.unmatched.extend(key.filter(|_| row.is_none()));
+        Ok(row)
     }
 
     /// Whether the conditions or subqueries may call VOLATILE routines, which see the changes of the earlier rows.

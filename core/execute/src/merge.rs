@@ -219,6 +219,10 @@ impl<'a> Merge<'a> {
         wide: &Row,
         state: RowState,
     ) -> Result<VecDeque<Chosen<'a>>, SqlError> {
+        // The writer ignores this if an action changes the row.
+        if let RowState::Changed(row) = &state {
+            self.writer.skip(row);
+        }
         let rows = self
             .rechecker
             .rows(self.plan.source.recheck.as_deref(), wide, &[state], self.run)

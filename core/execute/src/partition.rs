@@ -138,3 +138,9 @@ pub(crate) async fn check_within(
         .violation(sqlstate::CHECK_VIOLATION, message)
         .with(|fields| fields.detail = context.failing_row(table, command, row)))
 }
+
+/// Returns the error for ON CONFLICT DO UPDATE whose new row belongs to another partition.
+pub(crate) fn moved_by_conflict() -> SqlError {
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, "invalid ON UPDATE specification")
+        .detail("The result tuple would appear in a different partition than the original tuple.")
+}

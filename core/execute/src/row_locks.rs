@@ -67,6 +67,13 @@ pub(crate) enum RowState {
     Busy,
 }
 
+impl RowState {
+    /// Returns the key of a later version.
+    pub(crate) fn new_key(&self) -> Option<&Key> {
+        if let Self::Changed(row) = self { Some(&row.key) } else { None }
+    }
+}
+
 /// Locks the rows of one statement. Each request tries many rows, and keeps those before the first busy one.
 pub(crate) struct RowLocker {
     /// The states of the next rows.

@@ -10,7 +10,7 @@ use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::Access;
 use shardforge_planner::plan::ChangeSource;
 use shardforge_planner::plan::PhysicalPlan;
-use shardforge_planner::plan::{DeletePlan, InsertPlan, Plan, PlanRoot, TableScan, UpdatePlan};
+use shardforge_planner::plan::{DeletePlan, Plan, PlanRoot, TableScan, UpdatePlan};
 use shardforge_sql::context::authority::usable_path;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -57,12 +57,6 @@ pub(crate) fn locks(
     for root in roots() {
         let (query, subqueries) = parts_of(root);
         open.extend(query.into_iter().chain(subqueries.iter().map(|subquery| &subquery.plan)));
-        // PostgreSQL checks each inserted row, and takes the lock also for a null. No check is queued here for such a row.
-        if let PlanRoot::Insert(InsertPlan { table, conflict: None, .. }) = root {
-            for key in table.foreign_keys.iter().filter(|key| !key.deferred) {
-                raise(&mut modes, key.table, TableLockMode::RowShare);
-            }
-        }
         if let PlanRoot::Update(UpdatePlan { source: ChangeSource::Scan(source), .. })
         | PlanRoot::Delete(DeletePlan { source: ChangeSource::Scan(source), .. }) = root
         {

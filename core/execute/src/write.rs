@@ -41,7 +41,7 @@ use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::address;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::references::ReplacedRow;
+use shardforge_sql::context::references::{ReplacedRow, RowOrigin};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::codec::{RowStamp, has_references};
 use shardforge_value::datum::Datum;
@@ -76,6 +76,8 @@ pub struct TableWriter<'a> {
     bulk: BTreeMap<IndexId, BulkBatch>,
     /// The removed entries that may have had other keys. Their deletions are among the unsent writes.
     unconfirmed: Vec<RemovedEntry>,
+    /// The locked rows that a trigger or a condition has skipped.
+    unchanged: Vec<Key>,
     bytes: usize,
     /// For a writer of many new rows: how many batches in a row the shards have refused to append, by index.
     refusals: Option<BTreeMap<(TableId, IndexId), u32>>,
@@ -107,6 +109,7 @@ impl<'a> TableWriter<'a> {
             unsent,
             bulk,
             unconfirmed: Vec::new(),
+            unchanged: Vec::new(),
             bytes: 0,
             assigned: Vec::new(),
             given: Vec::new(),
@@ -150,6 +153,7 @@ impl<'a> TableWriter<'a> {
             unsent,
             bulk,
             unconfirmed: Vec::new(),
+            unchanged: Vec::new(),
             bytes: 0,
             assigned: Vec::new(),
             given: Vec::new(),
@@ -213,10 +217,16 @@ impl<'a> TableWriter<'a> {
                 .await?
             || self.routing.is_some() && !Box::pin(self.begin_move(old, row)).await?
         {
+            self.skip(old);
             return Ok(false);
         }
         let update = Some((&old.values[..], &self.given[..]));
         constraints::compute(&self.access, self.context, row, update).await.map(|()| true)
+    }
+
+    /// Records that the statement leaves a locked row as it is.
+    pub(crate) fn skip(&mut self, old: &OldRow) {
+        self.unchanged.push(old.key.clone());
     }
 
     /// Runs or queues the row triggers of an event. A `kind` without BEFORE means AFTER. Returns false if a trigger has rejected the row.
@@ -335,7 +345,11 @@ impl<'a> TableWriter<'a> {
     /// Inserts a row that has passed `check`. Records it for foreign keys and publications, and queues its AFTER triggers.
     async fn insert_checked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         if self.refers {
-            self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
+            self.context.references.borrow_mut().add(
+                &self.access.descriptor,
+                row,
+                RowOrigin::Inserted,
+            );
         }
         self.publish(None, Some(row)).await?;
         self.insert_unchecked(row).await?;
@@ -407,11 +421,11 @@ impl<'a> TableWriter<'a> {
         self.publish(Some(old), Some(new)).await?;
         self.note_replaced(old, Some((&self.access.descriptor, new)))?;
         if self.refers {
-            self.context.references.borrow_mut().add(
-                &self.access.descriptor,
-                new,
-                Some(&old.values),
-            );
+            let origin = match old.version {
+                Some(_) => RowOrigin::Stored(&old.values),
+                None => RowOrigin::Rewritten,
+            };
+            self.context.references.borrow_mut().add(&self.access.descriptor, new, origin);
         }
 
         // Compute the new key and encode the row. Large values are stored separately.
@@ -471,6 +485,7 @@ impl<'a> TableWriter<'a> {
                 .fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None)
                 .await?
         {
+            self.skip(old);
             return Ok(false);
         }
         self.note_replaced(old, None)?;
@@ -551,6 +566,10 @@ impl<'a> TableWriter<'a> {
     /// Writes the rest, and checks the exclusion constraints that are not deferrable. Must be called at the end.
     pub async fn finish(&mut self) -> Result<(), SqlError> {
         self.flush().await?;
+        if !self.unchanged.is_empty() {
+            Box::pin(self.context.open.txn.leave_unchanged(std::mem::take(&mut self.unchanged)))
+                .await;
+        }
         if self.new_entries.is_empty() { Ok(()) } else { Box::pin(self.check_entries()).await }
     }
 

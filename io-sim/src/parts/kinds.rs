@@ -132,6 +132,7 @@ impl PeerMessageKind {
             RequestBody::Spill(..) | RequestBody::Ingest(..) => Self::Spill,
             RequestBody::Release { .. }
             | RequestBody::ReleaseSince { .. }
+            | RequestBody::Unchanged { .. }
             | RequestBody::Unlock { .. } => Self::Release,
             RequestBody::Keep { .. } => Self::Keep,
             RequestBody::Waits { .. } | RequestBody::Blockers { .. } | RequestBody::Link { .. } => {

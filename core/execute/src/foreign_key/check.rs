@@ -8,6 +8,7 @@ use crate::row_locks::left_partition;
 use crate::run::row_bytes;
 use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
+use shardforge_base::id::IndexId;
 use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::ordered_locks::LockOutcome;
@@ -65,23 +66,45 @@ async fn exist(
     let txn = &context.open.txn;
     let wait = context.facts.wait;
     let mut all = vec![false; rows.len()];
-    for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
+    for referenced in link.parent_keys(rows, &*context.catalog()?)? {
+        let ReferencedKeys { index_ref, ref keys, ref rows, .. } = referenced;
         // No other transaction can change a table that this one has created.
         let exist: Vec<bool> = match lock && !context.open.is_new(index_ref.table) {
+            true if txn.has_referenced(keys) => vec![true; keys.len()],
             true => {
-                let outcomes = txn.lock_referenced(unfenced(index_ref), &keys, wait).await?;
+                if index_ref.index != IndexId(0) {
+                    Box::pin(lock_rows_of_entries(&referenced, context)).await?;
+                }
+                let outcomes = txn.lock_referenced(unfenced(index_ref), keys, wait).await;
+                let outcomes = outcomes.map_err(|error| context.write_error(error))?;
                 outcomes.iter().map(has_row).collect::<Result<_, _>>()?
             }
             false => txn
-                .get_routed(index_ref, &keys, LockMode::None, wait)
+                .get_routed(index_ref, keys, LockMode::None, wait)
                 .await?
                 .iter()
                 .map(Option::is_some)
                 .collect(),
         };
-        rows.into_iter().zip(exist).for_each(|(at, exists)| all[at] = exists);
+        rows.iter().zip(exist).for_each(|(at, exists)| all[*at] = exists);
     }
     Ok(all)
+}
+
+/// Locks the rows of referenced entries of a unique index. Writers lock a row before its entries, and FOR UPDATE locks only the row.
+async fn lock_rows_of_entries(
+    referenced: &ReferencedKeys,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let ReferencedKeys { index_ref, keys, holder, index, .. } = referenced;
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
+    let entries = txn.get_routed(*index_ref, keys, LockMode::None, wait).await?;
+    let index = &holder.descriptor.indexes[*index];
+    let rows = entries.iter().flatten().map(|entry| holder.row_of_unique(index, entry));
+    let rows = holder.routed(rows.collect())?;
+    let outcomes = txn.lock_referenced(unfenced(holder.rows()), &rows, wait).await;
+    outcomes.map(drop).map_err(|error| context.write_error(error))
 }
 
 /// Whether a lock has found its referenced row. Fails with 40001 if that has moved to another partition.
@@ -175,11 +198,12 @@ pub(super) fn defer(
     }
     let deferred = &mut *context.open.deferred().borrow_mut();
     let all = if is_added { &mut deferred.added } else { &mut deferred.removed };
+    let of_key = all.entry(id).or_default();
     for (order, values) in checks.0.into_iter().zip(checks.1) {
         let later = triggers.len() - triggers.partition_point(|place| *place < (order, stage, 0));
         let cause = (state.events.len() - later) as u32;
         let row = deferred.order.row.saturating_add(order.row);
-        all.entry(id).or_default().add(ChangeOrder { cause, row }, values);
+        of_key.add(ChangeOrder { cause, row }, values);
     }
 }
 

@@ -57,6 +57,10 @@ pub(super) struct ReferencedKeys {
     pub(super) keys: Vec<RoutedKey>,
     /// For each key, the position of its values in the caller's list.
     pub(super) rows: Vec<usize>,
+    /// The table or partition with the keys.
+    pub(super) holder: Rc<TableAccess>,
+    /// The position of their index.
+    pub(super) index: usize,
 }
 
 /// Returns a foreign key with its table, or `None` if it does not exist any more.
@@ -66,6 +70,39 @@ pub(super) fn find_key(
 ) -> Option<(&Rc<TableDescriptor>, &ForeignKeyDescriptor)> {
     let Some(Relation::Table(child)) = catalog.relation_by_oid(id.0) else { return None };
     Some((child, child.foreign_keys.iter().find(|key| key.oid == id.1)?))
+}
+
+/// Locks a table of a foreign key. Returns `false` if a wait has renewed the catalog.
+async fn lock_table(
+    table: &TableDescriptor,
+    mode: TableLockMode,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let txn = &context.open.txn;
+    if txn.is_unlocked() && txn.is_closed(table.id, mode) {
+        // A duplicate key of the statement comes before this wait.
+        Box::pin(txn.check_buffered_inserts()).await.map_err(|error| context.write_error(error))?;
+    }
+    context.open.lock_reached(table, mode, context.facts.wait, &context.services).await
+}
+
+/// Waits for the table to which a foreign key refers, for rows with null references. As in PostgreSQL, a free table gets no lock.
+pub(super) async fn await_for_nulls(
+    id: ForeignKeyId,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    loop {
+        let catalog = context.open.catalog().await?;
+        let table = find_key(&catalog, id).and_then(|(_, key)| catalog.table_by_oid(key.table));
+        let is_closed = |table: &&Rc<TableDescriptor>| {
+            context.open.txn.is_closed(table.id, TableLockMode::RowShare)
+        };
+        let Some(table) = table.filter(is_closed) else { return Ok(()) };
+        // After a wait the transaction has the lock, so only new storage leads to a third attempt.
+        if lock_table(table, TableLockMode::RowShare, context).await? {
+            return Ok(());
+        }
+    }
 }
 
 fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
@@ -181,8 +218,7 @@ impl ForeignLink {
         let mode = referring.unwrap_or(TableLockMode::RowShare);
         let catalog = context.catalog()?;
         for part in catalog.partition_tree(&table.descriptor) {
-            if !context.open.lock_reached(part, mode, context.facts.wait, &context.services).await?
-            {
+            if !lock_table(part, mode, context).await? {
                 return Ok(false);
             }
         }
@@ -201,8 +237,10 @@ impl ForeignLink {
     ) -> Result<Vec<ReferencedKeys>, SqlError> {
         let mut all: Vec<ReferencedKeys> = Vec::new();
         for (at, row) in rows.iter().enumerate() {
-            let Some((holder, index, mut values)) = self.parent_key(row, catalog) else { continue };
-            let index = &holder.descriptor.indexes[index];
+            let Some((holder, position, mut values)) = self.parent_key(row, catalog) else {
+                continue;
+            };
+            let index = &holder.descriptor.indexes[position];
             if index.options.collation.version.is_some() {
                 index.collate(&mut values)?;
             }
@@ -215,9 +253,16 @@ impl ForeignLink {
                     all[place].keys.push(key);
                     all[place].rows.push(at);
                 }
-                Err(place) => {
-                    all.insert(place, ReferencedKeys { index_ref, keys: vec![key], rows: vec![at] })
-                }
+                Err(place) => all.insert(
+                    place,
+                    ReferencedKeys {
+                        index_ref,
+                        keys: vec![key],
+                        rows: vec![at],
+                        holder,
+                        index: position,
+                    },
+                ),
             }
         }
         Ok(all)
@@ -361,6 +406,12 @@ impl ForeignLink {
                     }
                     _ => Ok(rows),
                 };
+            }
+            if context.open.isolation == Isolation::RepeatableRead {
+                return Err(TxnError::Serialization(
+                    "a referring row changed before it was locked",
+                )
+                .into());
             }
             context.release_to(memory_bytes);
         }

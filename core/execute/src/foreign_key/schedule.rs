@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use super::action::{self, RemovedKeys, action_for, event_for};
 use super::check::{check_added, check_removed, defer, have_references, lack_rows};
-use super::link::{ForeignLink, find_key};
+use super::link::{ForeignLink, await_for_nulls, find_key};
 use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
 use shardforge_base::table_lock::TableLockMode;
@@ -76,11 +76,13 @@ pub(super) struct KeySchedule {
     /// That of the links.
     catalog: Rc<Catalog>,
     lists: Vec<EventList>,
+    /// The foreign keys whose new references are all null.
+    null_keys: Vec<ForeignKeyId>,
 }
 
 impl KeySchedule {
     pub(super) fn new(catalog: Rc<Catalog>) -> Self {
-        Self { catalog, lists: Vec::new() }
+        Self { catalog, lists: Vec::new(), null_keys: Vec::new() }
     }
 
     /// Adds checks of one foreign key, unless it does not exist any more.
@@ -90,10 +92,10 @@ impl KeySchedule {
         task: KeyTask,
         values: KeyValues,
     ) -> Result<(), SqlError> {
-        let (orders, keys) = values.into_sorted();
-        if !keys.is_empty()
-            && let Some(link) = ForeignLink::find(&self.catalog, id)?
-        {
+        if values.is_empty() {
+            self.null_keys.push(id);
+        } else if let Some(link) = ForeignLink::find(&self.catalog, id)? {
+            let (orders, keys) = values.into_sorted();
             self.lists.push(EventList { orders, keys, ..EventList::new(Rc::new(link), task) });
         }
         Ok(())
@@ -157,6 +159,9 @@ impl KeySchedule {
         end: Option<EventPlace>,
         context: &Rc<ExecContext>,
     ) -> Result<(), SqlError> {
+        while let Some(id) = self.null_keys.pop() {
+            await_for_nulls(id, context).await?;
+        }
         while !self.lists.is_empty() {
             context.tick(self.lists.len()).await;
             self.follow_catalog(context.open.catalog().await?)?;

@@ -223,13 +223,7 @@ impl TableWriter<'_> {
             return Ok(true);
         }
         if self.routing.as_ref().is_some_and(|routing| !routing.allows_moves) {
-            return Err(SqlError::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                "invalid ON UPDATE specification",
-            )
-            .detail(
-                "The result tuple would appear in a different partition than the original tuple.",
-            ));
+            return Err(partition::moved_by_conflict());
         }
         if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
             return Ok(false);

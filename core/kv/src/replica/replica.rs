@@ -328,6 +328,10 @@ impl Replica {
                 self.leader.borrow_mut().locks.give_back(*txn, locks);
                 Ok(ShardResponse::Done)
             }
+            RequestBody::Unchanged { txn, keys } => {
+                self.leader.borrow_mut().locks.mark_unchanged(*txn, keys);
+                Ok(ShardResponse::Done)
+            }
             RequestBody::ReleaseDescriptors { txn, keys } => {
                 self.leader.borrow_mut().locks.release_some(*txn, keys, Default::default());
                 Ok(ShardResponse::Done)

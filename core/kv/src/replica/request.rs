@@ -250,6 +250,13 @@ pub enum RequestBody {
         /// The keys of the rows.
         keys: Vec<Key>,
     },
+    /// Reports that a transaction has locked rows for a change and left them as they are. Inserts then do not wait for it.
+    Unchanged {
+        /// The transaction.
+        txn: TxnId,
+        /// The keys of the rows.
+        keys: Vec<Key>,
+    },
 }
 
 /// The reads that a follower serves.
@@ -284,6 +291,7 @@ impl RequestBody {
             | Self::Release { .. }
             | Self::ReleaseSince { .. }
             | Self::Unlock { .. }
+            | Self::Unchanged { .. }
             | Self::ReleaseDescriptors { .. }
             | Self::CoordinatorDead { .. }
             | Self::Resolve(_)

@@ -277,6 +277,7 @@ impl Transaction {
                 // KEY SHARE admits updates, so the commit checks only that the key exists.
                 if lock.mode == LockMode::KeyShared && locked.only_reads {
                     locked.purpose = Purpose::Referenced(state.at, lock.hash);
+                    locked.index_ref.version = u32::MAX; // the check passes the fences for writers
                     state.has_references = true;
                 }
                 state.locked_floor = state.locked_floor.max(seen.unwrap_or_default());
@@ -327,6 +328,29 @@ impl Transaction {
             }
         }
         self.give_back(surplus).await;
+    }
+
+    /// Keeps the locks of rows that a statement has not changed after all, as locks of a query. Rows with an earlier write are skipped.
+    /// A single statement sends no request, because its commit follows.
+    pub async fn leave_unchanged(&self, keys: Vec<Key>) {
+        let mut shards: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
+        for key in
+            keys.into_iter().filter(|key| !self.is_unlocked() && !self.has_written_locked(key))
+        {
+            if let Some(lock) =
+                self.state.borrow_mut().locked.get_mut(&key).filter(|lock| !lock.only_reads)
+            {
+                lock.only_reads = true;
+                shards.entry(lock.shard).or_default().push(key);
+            }
+        }
+        let deadline = self.source.deadline();
+        let sent = shards.into_iter().map(|(shard, keys)| {
+            let body = RequestBody::Unchanged { txn: self.id, keys };
+            self.source.router.send(shard, body, Repeat::Freely, deadline)
+        });
+        // Ignore a failure. Inserts then wait for the end of the transaction.
+        join_all(sent).await;
     }
 
     async fn give_back(&self, surplus: Surplus) {

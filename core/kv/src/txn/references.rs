@@ -20,7 +20,7 @@
 //!
 //! PostgreSQL 15: `ri_triggers.c`, which uses the same locks and a new snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::error::TxnError;
 use super::keys::RoutedKey;
@@ -33,7 +33,7 @@ use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, Isolation, LockWait};
 use crate::knob;
 use crate::replica::request::{GetBody, LockMode, LockTarget, RequestBody, ShardResponse, Wait};
-use shardforge_base::id::{IndexId, ShardId};
+use shardforge_base::id::{IndexId, ShardId, TableId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
@@ -60,8 +60,24 @@ pub struct NewestView<'a> {
     earlier_version: u64,
     /// The number of tables that were locked before.
     locked_tables: usize,
+    /// The tables that hide their rows from the earlier timestamp, while [`Self::with_catalog`] shows them.
+    late_tables: BTreeSet<TableId>,
     /// The version of the catalog at the new timestamp.
     pub catalog_version: u64,
+}
+
+impl NewestView<'_> {
+    /// Lets the transaction read the catalog of the new timestamp too.
+    #[must_use]
+    pub fn with_catalog(mut self) -> Self {
+        let mut state = self.txn.state.borrow_mut();
+        state.catalog_version = self.catalog_version;
+        // A fence does not check the earlier reads meanwhile, so the commit does.
+        state.locked_tables.keep(&self.reads);
+        self.late_tables = std::mem::take(&mut state.late_tables);
+        drop(state);
+        self
+    }
 }
 
 impl Drop for NewestView<'_> {
@@ -71,6 +87,7 @@ impl Drop for NewestView<'_> {
         state.catalog_version = self.earlier_version;
         state.locked_tables.tables.truncate(self.locked_tables);
         state.reads = std::mem::take(&mut self.reads);
+        state.late_tables.append(&mut self.late_tables);
     }
 }
 
@@ -94,6 +111,7 @@ impl Transaction {
             reads,
             earlier_version: state.catalog_version,
             locked_tables: state.locked_tables.count(),
+            late_tables: BTreeSet::new(),
             catalog_version: grant.catalog_version,
         })
     }
@@ -137,6 +155,16 @@ impl Transaction {
         Ok(outcomes)
     }
 
+    /// Whether [`Self::lock_referenced`] has found all these keys before, and the transaction has not written them.
+    pub fn has_referenced(&self, keys: &[RoutedKey]) -> bool {
+        let state = self.state.borrow();
+        let is_referenced = |(key, _): &RoutedKey| {
+            let purpose = state.locked.get(key).map(|locked| locked.purpose);
+            matches!(purpose, Some(Purpose::Referenced(..))) && state.buffer.get(key).is_none()
+        };
+        state.has_references && state.spill.shards.is_empty() && keys.iter().all(is_referenced)
+    }
+
     /// Returns the outcomes of the first locks that need no wait.
     async fn lock_free_rows(&self, locks: &[KeyLock]) -> Result<Vec<LockOutcome>, TxnError> {
         let command = CommandNumber::NEWEST;
@@ -161,6 +189,8 @@ impl Transaction {
         outcomes: &mut [LockOutcome],
         wait: LockWait,
     ) -> Result<(), TxnError> {
+        // A duplicate key of the statement comes before this wait.
+        self.check_buffered_inserts().await?;
         let is_fixed = self.options.isolation == Isolation::RepeatableRead;
         let _view = if is_fixed { None } else { Some(self.view_newest().await?) };
         let places = Vec::from_iter((0..locks.len()).filter(|at| outcomes[*at].found().is_none()));

@@ -50,6 +50,7 @@ fn part_for(body: &RequestBody, hashes: HashRange) -> Option<RequestBody> {
         | RequestBody::Release { .. }
         | RequestBody::ReleaseSince { .. }
         | RequestBody::Unlock { .. }
+        | RequestBody::Unchanged { .. }
         | RequestBody::Keep { .. }
         | RequestBody::Blockers { .. }
         | RequestBody::PlaceFence(_)

@@ -41,6 +41,17 @@ impl KeyValues {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Keeps the values that were added first.
+    fn truncate(&mut self, count: usize) {
+        for (_, values) in self.rows.drain(count.min(self.rows.len())..) {
+            self.encoded.remove(&encoded(&values));
+        }
+    }
+
     /// Returns the places of the rows in ascending order, and their values.
     pub fn into_sorted(mut self) -> (Vec<ChangeOrder>, Vec<Row>) {
         self.rows.sort_unstable_by_key(|row| row.0);
@@ -62,6 +73,17 @@ pub struct ReplacedRow {
     pub old: Row,
     /// `None` if it was deleted.
     pub new: Option<Row>,
+}
+
+/// What a written row replaces.
+#[derive(Clone, Copy, Debug)]
+pub enum RowOrigin<'a> {
+    /// No row.
+    Inserted,
+    /// A committed row with these values. Its unchanged references need no check.
+    Stored(&'a [Datum]),
+    /// A row that the transaction has written. As in PostgreSQL, all its references are checked and locked.
+    Rewritten,
 }
 
 /// The entries of one index that await their check.
@@ -90,7 +112,25 @@ pub struct PendingReferences {
     count: usize,
 }
 
+/// The number of added and of removed values of each foreign key at a savepoint.
+#[derive(Debug)]
+pub struct ReferencesMark([BTreeMap<ForeignKeyId, usize>; 2]);
+
 impl PendingReferences {
+    pub fn mark(&self) -> ReferencesMark {
+        let counts = |all: &BTreeMap<ForeignKeyId, KeyValues>| {
+            all.iter().map(|(id, values)| (*id, values.rows.len())).collect()
+        };
+        ReferencesMark([counts(&self.added), counts(&self.removed)])
+    }
+
+    /// Removes the checks of foreign keys that were queued after a mark.
+    pub fn rewind(&mut self, mark: &ReferencesMark) {
+        for (all, counts) in [&mut self.added, &mut self.removed].into_iter().zip(&mark.0) {
+            all.retain(|id, values| counts.get(id).map(|count| values.truncate(*count)).is_some());
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.added.is_empty()
             && self.entries.is_empty()
@@ -107,16 +147,16 @@ impl PendingReferences {
             .keys
     }
 
-    /// Records a new row, or an updated one with its old values.
-    pub fn add(&mut self, table: &TableDescriptor, row: &[Datum], old: Option<&[Datum]>) {
+    /// Records the references of a row that is written.
+    pub fn add(&mut self, table: &TableDescriptor, row: &[Datum], origin: RowOrigin<'_>) {
         for key in &table.foreign_keys {
             let values = values_of(table, key, row);
-            let is_new = old.is_none_or(|old| !are_identical(&values_of(table, key, old), &values));
-            if is_new && !values.iter().all(Datum::is_null) {
+            let is_kept = matches!(origin, RowOrigin::Stored(old) if are_identical(&values_of(table, key, old), &values));
+            if !is_kept && !values.iter().all(Datum::is_null) {
                 self.added.entry((table.oid, key.oid)).or_default().add(self.order, values);
                 self.count += 1;
-            } else if old.is_none() && key.deferrable {
-                // A deferred check of nulls cannot fail, but it prevents changes of the table's definition.
+            } else if matches!(origin, RowOrigin::Inserted) {
+                // A check of nulls cannot fail. But it waits for the referenced table, and a deferred one prevents schema changes.
                 self.added.entry((table.oid, key.oid)).or_default();
             }
         }

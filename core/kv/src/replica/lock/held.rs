@@ -29,6 +29,14 @@ impl LockTable {
         holders.filter(|holder| holder.txn == txn).for_each(|holder| holder.only_reads = true);
     }
 
+    /// As [`Self::mark_reader`] for locks that a writer has taken. The inserts that wait for it continue.
+    pub fn mark_unchanged(&mut self, txn: TxnId, keys: &[Key]) {
+        for key in keys {
+            self.mark_reader(txn, key);
+            self.grant_waiters(key);
+        }
+    }
+
     /// Returns the holder that may have written a key. At most one has such a mode.
     pub fn writer_of(&self, key: &Key) -> Option<TxnId> {
         let writes =

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::OpenTransaction;
 use crate::context::notify::NotificationMark;
-use crate::context::references::ConstraintModes;
+use crate::context::references::{ConstraintModes, ReferencesMark};
 use crate::context::routine_state::RoutineSavepoint;
 use crate::context::services::Services;
 use crate::store::numbers::Restarted;
@@ -36,6 +36,7 @@ pub(super) struct SavedState {
     restarted: BTreeMap<u32, Restarted>,
     notifications: NotificationMark,
     constraint_modes: ConstraintModes,
+    deferred: ReferencesMark,
     routines: RoutineSavepoint,
 }
 
@@ -67,6 +68,7 @@ impl OpenTransaction {
             notifications: self.notifications.borrow().mark(),
             routines: self.routines.borrow().savepoint(),
             constraint_modes: self.constraint_modes.borrow().clone(),
+            deferred: self.deferred.borrow().mark(),
         }));
         self.txn.set_savepoint();
     }
@@ -119,6 +121,7 @@ impl OpenTransaction {
         self.routines.borrow_mut().roll_back(&state.routines);
         self.notifications.borrow_mut().rewind(state.notifications);
         self.constraint_modes.borrow_mut().clone_from(&state.constraint_modes);
+        self.deferred.borrow_mut().rewind(&state.deferred);
         if self.fences() == state.fences
             || Box::pin(self.publish_undone(savepoint, &state, services)).await?
         {
@@ -186,7 +189,7 @@ impl OpenTransaction {
     }
 
     /// Gives the tables whose shards refuse the restored descriptors a later version of them.
-    async fn replace_refused(&self) -> Result<(), SqlError> {
+    pub(super) async fn replace_refused(&self) -> Result<(), SqlError> {
         let fenced: Vec<_> = self.fenced.borrow().values().cloned().collect();
         for (old, version) in fenced {
             let locked = rows::lock::<TableDescriptor>(&self.txn, old.value.key(), WAIT).await?;

@@ -503,10 +503,6 @@ async fn store(
             TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
         table.published.retain(|listing| listing.publication != old.publication.oid);
         table.published.extend(entry(table.oid).cloned());
-        if !open.is_new(table.id) {
-            // After a later fence, a rollback must publish this descriptor.
-            open.note_fence(locked);
-        }
         rows::replace(&open.txn, locked, &table).await?;
     }
 

@@ -64,8 +64,13 @@ pub async fn rows(
         return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
     };
     let database = context.facts.database.oid;
-    let source =
-        Source { view, context, catalog: context.catalog()?.of_snapshot(), database, wanted };
+    let source = Source {
+        view,
+        context,
+        catalog: context.open.shown_catalog(context.catalog()?),
+        database,
+        wanted,
+    };
     let rows = match row_source {
         RowSource::Rows(compute) => source.collect(&mut compute(&source)).await,
         RowSource::Awaited(compute) => compute(&source).await?,

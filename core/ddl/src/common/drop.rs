@@ -48,10 +48,13 @@ pub(crate) async fn drop_objects(
         let catalog = context.open.catalog().await?;
         let (roots, missing) = locate(&catalog)?;
         let targets = depend::targets(&catalog, database, &roots);
-        // Without CASCADE, fail before any lock is awaited.
-        if !cascade {
-            depend::report(context, &catalog, &targets, false)?;
+        // The named tables come first. A transaction that uses them may remove what depends on them.
+        let refusal =
+            if cascade { Ok(()) } else { depend::report(context, &catalog, &targets, false) };
+        if (cascade || refusal.is_err()) && lock_named(&roots, &catalog, context).await? {
+            continue;
         }
+        refusal?;
         // A table gets the lock of its OID after the wait for its users.
         let oids = targets.iter().filter_map(named_oid);
         let (tables, others): (Vec<_>, _) =
@@ -85,6 +88,26 @@ pub(crate) async fn drop_objects(
         return Ok(());
     }
     Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+/// Locks the tables among `roots`, each after its partitioned table. Returns whether other objects depend on them afterwards.
+async fn lock_named(
+    roots: &[ObjectAddress],
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    for root in roots {
+        let ObjectAddress::Relation(oid) = root else { continue };
+        let Some(table) = catalog.table_by_oid(*oid) else { continue };
+        check_no_cursor(context, table, "DROP TABLE")?;
+        for oid in table.parent.iter().map(|parent| parent.oid).chain([table.oid]) {
+            lock::table(context, oid).await?;
+        }
+    }
+    let now = context.open.catalog().await?;
+    let database = context.facts.database.oid;
+    Ok(now.version() != catalog.version()
+        && depend::targets(&now, database, roots) != depend::targets(catalog, database, roots))
 }
 
 /// Returns the OID by which definitions name a target, if they can.

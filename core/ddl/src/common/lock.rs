@@ -130,6 +130,9 @@ pub(crate) async fn bind_all<D: Lockable>(
             return Ok(Vec::new());
         }
         close(found.iter().cloned().filter_map(D::relation).collect(), mode, context).await?;
+        for table in found.iter().filter_map(|object| object.table()).filter(|_| mode.is_some()) {
+            shardforge_execute::trigger::check_no_events(table, context)?;
+        }
         let mut locked = Vec::with_capacity(found.len());
         for descriptor in &found {
             context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
@@ -179,9 +182,6 @@ async fn close(
             let message =
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
-        }
-        if mode.is_some() {
-            shardforge_execute::trigger::check_no_events(table, context)?;
         }
     }
     open.change_catalog()?;

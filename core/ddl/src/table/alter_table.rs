@@ -94,7 +94,9 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         names::skipped(context, &alter.name);
         return Ok(());
     };
-    check_no_cursor(context, &locked.value, "ALTER TABLE")?;
+    for part in context.open.catalog().await?.partition_tree(&locked.value) {
+        check_no_cursor(context, part, "ALTER TABLE")?;
+    }
     let mut change = TableChange::new(context, locked);
     (change.recursion.only, change.recursion.is_named) = (alter.only, true);
     apply_all(change, alter).await

@@ -566,9 +566,6 @@ impl<'a> TableChange<'a> {
             || trigger::admits_old_writers(&self.old.value, &self.new, context);
         if rewrites || !admits_writers {
             lock::fence(context, &self.old).await?;
-        } else if !context.open.is_new(self.new.id) {
-            // After a later fence, a rollback must publish this descriptor.
-            context.open.note_fence(&self.old);
         }
         self.new.version += 1;
 

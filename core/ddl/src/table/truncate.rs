@@ -175,6 +175,8 @@ async fn add_referring(
             context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
             for partition in catalog.partition_tree(other) {
                 if !all.contains(&partition.oid) {
+                    lock::table(context, partition.oid).await?;
+                    check_no_cursor(context, partition, "TRUNCATE")?;
                     let message = format!("truncate cascades to table \"{}\"", partition.name);
                     context
                         .notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));

@@ -226,6 +226,22 @@ impl Transaction {
             savepoints.last_locks.clone_from(&start.last_locks);
             self.successors(&*lock_shards).iter().map(|shard| (*shard, last(shard))).collect()
         };
+        let (of_tables, of_rows) =
+            requests.into_iter().partition(|(shard, _)| *shard == SYSTEM_SHARD);
+        // The waiters for a table must find its rows free.
+        self.release_since(of_rows).await;
+        self.release_since(of_tables).await;
+    }
+
+    /// Releases the locks of rows after [`Self::discard`], and keeps those of the catalog.
+    pub async fn release_rows(&self) {
+        let shards = self.successors(&self.state.borrow().lock_shards);
+        let of_rows = shards.iter().filter(|shard| **shard != SYSTEM_SHARD);
+        self.release_since(of_rows.map(|shard| (*shard, LockToken::default())).collect()).await;
+    }
+
+    /// Releases the locks whose tokens are above that of their shard.
+    async fn release_since(&self, requests: Vec<(ShardId, LockToken)>) {
         let router = &self.source.router;
         let deadline = router.clock().now().mono + knob::savepoint_release_time();
         for (shard, since) in requests {

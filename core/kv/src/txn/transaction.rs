@@ -12,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use futures_util::future::{LocalBoxFuture, try_join_all};
+use futures_util::future::{FutureExt, LocalBoxFuture, join_all, maybe_done, try_join_all};
 
 use smallvec::{SmallVec, smallvec};
 
@@ -40,7 +40,7 @@ use crate::replica::request::{
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::border::critical;
 use shardforge_base::error::SqlError;
-use shardforge_base::id::{ShardId, TableId, TxnId};
+use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::time::{Mono, Wall};
@@ -605,9 +605,19 @@ pub(super) fn unexpected(response: &ShardResponse) -> TxnError {
 /// Releases the locks of a transaction that has ended. A shard without a leader has no locks.
 pub(super) async fn clean_up(source: Rc<TxnSource>, txn: TxnId, shards: BTreeSet<ShardId>) {
     let deadline: Mono = source.deadline();
-    for shard in shards {
-        let body = RequestBody::Release { txn };
+    let release = |shard| {
         // Ignore a failure. The leader releases the locks later, or loses them at the end of its term.
-        let _ = source.router.send(shard, body, Repeat::Freely, deadline).await;
+        source.router.send(shard, RequestBody::Release { txn }, Repeat::Freely, deadline).map(drop)
+    };
+    if let (1, Some(shard)) = (shards.len(), shards.first()) {
+        return release(*shard).await;
     }
+    // The waiters for a table or an advisory lock must find the rows free. A shard that does not answer delays them only a little.
+    let of_rows = shards.iter().copied().filter(|shard| *shard != SYSTEM_SHARD);
+    let mut rows = Box::pin(maybe_done(join_all(of_rows.map(release))));
+    if shards.contains(&SYSTEM_SHARD) {
+        let _ = source.router.clock().timeout(knob::savepoint_release_time(), &mut rows).await;
+        release(SYSTEM_SHARD).await;
+    }
+    rows.await;
 }

@@ -11,7 +11,6 @@ use super::notify::PendingNotifications;
 use super::references::{ConstraintModes, PendingReferences};
 use super::services::Services;
 use super::volatile::VolatileEffects;
-use crate::store::load::load_catalog;
 use crate::store::numbers::Restarted;
 use crate::store::publish;
 use crate::store::rows::{self, Locked};
@@ -217,11 +216,7 @@ impl OpenTransaction {
             return Ok(Rc::clone(catalog));
         }
         assert!(self.catalog_is_own.get(), "a statement without a catalog");
-        let own_catalog = Rc::new(
-            load_catalog(&self.txn, self.txn.catalog_version(), self.outdated.take().as_deref())
-                .await?,
-        );
-        let own_catalog = self.with_authority(own_catalog).await?;
+        let own_catalog = self.load_own_catalog().await?;
         *self.catalog.borrow_mut() = Some(Rc::clone(&own_catalog));
         Ok(own_catalog)
     }
@@ -537,20 +532,24 @@ impl OpenTransaction {
     /// descriptors again under higher versions. It does this in the same transaction, so that a transaction that
     /// waits for its locks reads them.
     async fn roll_back(&self) {
-        let fenced = self.fenced.take();
-        if !fenced.is_empty() {
+        if !self.fenced.borrow().is_empty() {
             self.txn.discard();
-            for (locked, version) in fenced.into_values() {
-                // Ignore a failure. These writes are not checked, so they fail only if the transaction has already
-                // ended.
-                let _ = publish::put(&self.txn, &locked, version).await;
-            }
+            self.txn.release_rows().await;
+            // Ignore a failure. The commit then publishes the descriptors so far.
+            let _ = Box::pin(self.publish_committed()).await;
+            self.fenced.take();
             // Ignore a failure. The leaders of the shards publish the descriptors then.
             let _ = self.txn.commit().await;
             return;
         }
         // Ignore a failure. The shards release the locks of a lost transaction themselves.
         let _ = self.txn.rollback().await;
+    }
+
+    /// Reads the fenced descriptors after the writes were discarded, and writes them again. Those in `fenced` may contain own changes.
+    async fn publish_committed(&self) -> Result<(), SqlError> {
+        self.txn.renew_snapshot().await?;
+        self.replace_refused().await
     }
 
     /// As [`Self::roll_back`], after a commit that has failed.

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use super::{Catalog, Relation};
 use crate::catalog::descriptor::TableDescriptor;
+use shardforge_base::id::TableId;
 
 impl Catalog {
     /// Returns the catalog in which objects are searched that this one lacks. AS OF SYSTEM TIME has none.
@@ -68,7 +69,12 @@ impl Catalog {
 
     /// Returns a catalog with the definitions of [`Self::present`], for statements that read the rows of this one's snapshot.
     /// With `keeps_storage`, a table that has other storage keeps its old descriptor, unless it shares changed columns with relatives.
-    pub fn adopt_present(self: Rc<Self>, keeps_storage: bool) -> Self {
+    /// That does not apply to storage that the reading transaction has created, which `is_own` selects.
+    pub fn adopt_present(
+        self: Rc<Self>,
+        keeps_storage: bool,
+        is_own: impl Fn(TableId) -> bool,
+    ) -> Self {
         let present = self.present();
         let mut altered = BTreeMap::new();
         for relation in self.relations.values() {
@@ -82,8 +88,9 @@ impl Catalog {
                         && self.child_tables(old.oid).next().is_none()
                 };
                 let fits = || old.columns == new.columns || is_alone();
-                let is_kept =
-                    old.id != new.id && (old.materialized.is_some() || keeps_storage && fits());
+                let is_kept = old.id != new.id
+                    && !is_own(new.id)
+                    && (old.materialized.is_some() || keeps_storage && fits());
                 let table = if is_kept { Some(Rc::clone(old)) } else { for_old_rows(old, new) };
                 altered.extend(table.map(|table| (old.oid, Relation::Table(table))));
             }

@@ -29,6 +29,8 @@ pub(super) struct HeldAuthority {
     used: RefCell<Option<Box<UsedAuthority>>>,
     /// The catalog before the first schema change that has read newer rows than the snapshot.
     pub(super) before_changes: RefCell<Option<Rc<Catalog>>>,
+    /// A newer catalog than that of the snapshot, if the transaction's own definitions may refer to its objects.
+    base_of_changes: RefCell<Option<Rc<Catalog>>>,
 }
 
 /// What has permitted the changes of the catalog in a transaction.
@@ -95,6 +97,46 @@ impl OpenTransaction {
         Ok(())
     }
 
+    /// Returns to the snapshot's version after a schema change that has used a `newest` catalog.
+    pub(super) async fn rebase(
+        &self,
+        newest: Rc<Catalog>,
+        services: &Services,
+    ) -> Result<(), SqlError> {
+        self.authority.base_of_changes.replace(Some(Rc::clone(&newest)));
+        self.authority.present.replace(Some(newest));
+        self.renew_catalog(services).await
+    }
+
+    /// Returns the catalog of the snapshot without the transaction's own changes, if these may refer to objects that it lacks.
+    fn unchanged_snapshot(&self) -> Option<Rc<Catalog>> {
+        self.authority.base_of_changes.borrow().as_ref()?;
+        let before = self.authority.before_changes.borrow().clone();
+        before.filter(|before| {
+            self.catalog_is_own.get() && before.version() == self.txn.catalog_version()
+        })
+    }
+
+    /// Reads the catalog of a transaction that has changed it.
+    pub(super) async fn load_own_catalog(&self) -> Result<Rc<Catalog>, SqlError> {
+        if let Some(snapshot) = self.unchanged_snapshot() {
+            if !self.authority.is_ahead() {
+                self.authority.present.replace(self.authority.base_of_changes.borrow().clone());
+            }
+            return self.with_authority(snapshot).await;
+        }
+        let outdated = self.outdated.take();
+        let catalog =
+            load_catalog(&self.txn, self.txn.catalog_version(), outdated.as_deref()).await?;
+        self.with_authority(Rc::new(catalog)).await
+    }
+
+    /// Returns what the system views show of the transaction's catalog: the snapshot with its own changes. If these were made to
+    /// newer definitions, the views show those too.
+    pub fn shown_catalog(&self, catalog: Rc<Catalog>) -> Rc<Catalog> {
+        if self.unchanged_snapshot().is_some() { catalog } else { catalog.of_snapshot() }
+    }
+
     /// Prepares a catalog that was read at the timestamp of this transaction for its statements.
     pub(super) async fn with_authority(
         &self,
@@ -142,7 +184,8 @@ impl OpenTransaction {
             return Ok(catalog);
         }
         let keeps_storage = self.isolation == Isolation::RepeatableRead;
-        Ok(self.with_late_indexes(Rc::new(catalog.adopt_present(keeps_storage))))
+        Ok(self
+            .with_late_indexes(Rc::new(catalog.adopt_present(keeps_storage, |id| self.is_new(id)))))
     }
 
     /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.

@@ -135,36 +135,52 @@ impl OpenTransaction {
             && self.snapshot_use.get() == SnapshotUse::Used
     }
 
-    /// Runs a schema change on the newest rows, and then returns to the snapshot of REPEATABLE READ. If other transactions have
-    /// changed the catalog, the snapshot moves instead, because it must contain all that the new definitions refer to.
+    /// Runs a schema change on the newest rows and definitions, and then returns to the snapshot of REPEATABLE READ.
     ///
     /// # Errors
     ///
-    /// Those of `change`, and 40001 if earlier reads are not valid in a moved snapshot.
+    /// Those of `change`. 40001 if a locked table has other storage than in the snapshot, and earlier reads are not valid in a later one.
     pub async fn beside_snapshot<T>(
         &self,
         services: &Services,
         change: LocalBoxFuture<'_, Result<T, SqlError>>,
     ) -> Result<T, SqlError> {
+        if !self.autocommit {
+            self.snapshot_use.set(SnapshotUse::Used);
+        }
         if !self.keeps_snapshot() || self.read_only.get() || self.txn.is_stale() {
             return change.await;
         }
         let version = self.txn.catalog_version();
-        let before = self.catalog().await?;
-        let view = self.txn.view_newest().await?;
-        if view.catalog_version != version {
-            drop(view);
-            return change.await;
-        }
-        self.authority.before_changes.borrow_mut().get_or_insert(before);
-        let result = change.await?;
+        let snapshot = self.catalog().await?.of_snapshot();
+        let first_version =
+            self.authority.before_changes.borrow_mut().get_or_insert(snapshot).version();
+
+        let view = self.txn.view_newest().await?.with_catalog();
+        self.renew_catalog(services).await?;
+        let result = change.await;
         let has_moved = self.txn.catalog_version() != version;
         drop(view);
-        if has_moved {
+        if !has_moved {
+            return result;
+        }
+
+        let newest = services.catalog.refresh(&services.source).await?;
+        self.rebase(newest, services).await?;
+        let value = result?;
+        if first_version != version || self.has_replaced_tables().await? {
             self.txn.renew_timestamp().await?;
             self.renew_catalog(services).await?;
         }
-        Ok(result)
+        Ok(value)
+    }
+
+    /// Whether another transaction has given new storage to a table that this one has locked.
+    async fn has_replaced_tables(&self) -> Result<bool, SqlError> {
+        self.catalog().await?;
+        let uses = self.txn.table_uses().into_iter();
+        let strongest = uses.filter_map(|(id, modes)| Some((id, modes.iter().last()?)));
+        Ok(self.replaced_table(&Vec::from_iter(strongest)).is_some())
     }
 
     /// Lets the next plans use the newest catalog. Call it after a lock from the system shard.
@@ -299,7 +315,9 @@ impl OpenTransaction {
         let catalog = self.held_catalog().filter(|_| is_checked && self.authority.is_ahead())?;
         let snapshot = Rc::clone(&catalog).of_snapshot();
         let has_other = |table: &TableDescriptor, other: &Catalog| {
-            other.table_by_oid(table.oid).is_some_and(|same| same.id != table.id)
+            other
+                .table_by_oid(table.oid)
+                .is_some_and(|same| same.id != table.id && !self.is_new(same.id))
         };
         let is_replaced = |(id, mode): &&(TableId, TableLockMode)| match snapshot.table_of_rows(*id)
         {
@@ -308,7 +326,7 @@ impl OpenTransaction {
                 catalog.present().table_of_rows(*id).is_some_and(|new| has_other(new, &snapshot))
             }
         };
-        tables.iter().find(is_replaced).map(|(id, _)| *id)
+        tables.iter().filter(|(id, _)| !self.is_new(*id)).find(is_replaced).map(|(id, _)| *id)
     }
 
     /// Prepares the use of tables whose storage was created after the snapshot. Returns one for which the transaction must move to
@@ -318,7 +336,9 @@ impl OpenTransaction {
             self.held_catalog().filter(|_| self.authority.is_ahead() && !self.is_earlier())?;
         let snapshot = Rc::clone(&catalog).of_snapshot();
         let is_late = |id: &TableId| {
-            snapshot.table_of_rows(*id).is_none() && catalog.present().table_of_rows(*id).is_some()
+            snapshot.table_of_rows(*id).is_none()
+                && catalog.present().table_of_rows(*id).is_some()
+                && !self.is_new(*id)
         };
         tables.iter().map(|(id, _)| *id).filter(is_late).find(|id| !self.txn.use_late_table(*id))
     }

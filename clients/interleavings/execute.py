@@ -5,7 +5,7 @@ import select
 import time
 
 from cases import DISCONNECTED, HANGS, SESSIONS, WAITS, Event, Step, has_deadlock, sqlstate
-from layouts import DEFAULT
+from layouts import DEFAULT, LOAD_BOUNDS
 from wire import Connection, QueryFailed
 
 # Seconds after which a step that neither ends nor waits for a lock counts as a hang.
@@ -45,6 +45,9 @@ class Server:
                 self.admin.query(query)
         except QueryFailed as error:
             return [Event(SETUP_STEP, {"A": (str(error),)})]
+        if layout.is_warm:
+            for connection in self.sessions.values():
+                connection.query(LOAD_BOUNDS)
 
         remaining = list(case.steps) + closing_steps(case)
         final_reads = [Step("A", f"table {name}") for name in table_names(case)]

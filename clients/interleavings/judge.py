@@ -1,11 +1,11 @@
 """Compares a server with PostgreSQL. `RULES` lists all reasons to accept another outcome."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from cases import DISCONNECTED, HANGS, WAITS, Case, Event, has_deadlock, sqlstate
+from cases import DISCONNECTED, HANGS, WAITS, Case, Event, Step, has_deadlock, sqlstate
 from execute import CONFIRMATION, SETUP_STEP
-from layouts import ALTERNATIVES, DEFAULT
+from layouts import ALTERNATIVES, DEFAULT, LOCK_ALTERNATIVES
 
 
 class InvalidCase(Exception):
@@ -31,6 +31,12 @@ class Mismatch:
         steps = [event.step for event in self.expected[:-1]] + [self.actual.step]
         return [step.sql for step in steps if step.session == self.session()][-1]
 
+    def code(self):
+        """Returns the statements of all steps so far. A call of the routine becomes its text."""
+        routine = " ".join(sql for sql in self.case.setup if "function routine()" in sql)
+        steps = [event.step for event in self.expected]
+        return [routine if "routine()" in step.sql else step.sql for step in steps]
+
     def symptom(self):
         """Returns the classes of the expected and of the actual outcome."""
         wanted = self.expected[-1].outcomes.get(self.session(), ())
@@ -51,12 +57,21 @@ def outcome_class(outcome):
     return sqlstate(outcome) or "succeeds"
 
 
-def other_victim(mismatch, _postgres):
-    """Both servers report a deadlock in this step.
+def other_victim(mismatch, postgres):
+    """Both servers report a deadlock: PostgreSQL in this step, or while the same sessions wait.
 
     PostgreSQL ends the session whose timer expires first, so each one in the cycle is legal.
+    It waits for the holders of a shared row lock one by one, so it may see the cycle later.
     """
-    return has_deadlock(mismatch.expected[-1].outcomes) and has_deadlock(mismatch.actual.outcomes)
+    if not has_deadlock(mismatch.actual.outcomes):
+        return False
+    last = len(mismatch.expected) - 1
+    for event in postgres.run(mismatch.case)[last:] if postgres else mismatch.expected[last:]:
+        if has_deadlock(event.outcomes):
+            return True
+        if event.outcomes.get(mismatch.session()) != WAITS:
+            break
+    return False
 
 
 def race_of_waiters(mismatch, _postgres):
@@ -101,6 +116,71 @@ def replaced_storage(mismatch, _postgres):
     return is_fixed and any(step.session != session for step in rewrites)
 
 
+def two_rows_of_one_key(mismatch, postgres):
+    """In PostgreSQL the session sees two rows with one primary key before this step.
+
+    Its snapshot has a row that another session has deleted, and it has inserted that key again.
+    """
+    tables = re.findall(r"create table (\w+) \(id int primary key", str(mismatch.case))
+    if postgres is None or not tables or "repeatable read" not in str(mismatch.case):
+        return False
+    steps = tuple(event.step for event in mismatch.expected[:-1])
+    queries = [f"select id from {table} group by id having count(*) > 1" for table in tables]
+    probe = Step(mismatch.session(), " union all ".join(queries))
+    events = postgres.run(replace(mismatch.case, steps=(*steps, probe)))
+    outcome = next(event for event in events if event.step == probe).outcomes[probe.session]
+    return outcome[-1].startswith("SELECT") and len(outcome) > 1
+
+
+def stale_routine(mismatch, _postgres):
+    """PostgreSQL gives 42804, because a routine has kept its plan when a column got a new type."""
+    is_retyped = any("type bigint" in code for code in mismatch.code())
+    return is_retyped and mismatch.symptom()[0] == "42804"
+
+
+def waiting_key_share(mismatch, _postgres):
+    """FOR KEY SHARE waits in PostgreSQL despite NOWAIT or SKIP LOCKED, and not in the other server.
+
+    PostgreSQL ignores these clauses when it locks the later versions of an updated row.
+    """
+    is_impatient = re.search(r"for key share (nowait|skip locked)", mismatch.statement())
+    updates = any(re.search(r"update|merge", code) for code in mismatch.code()[:-1])
+    return bool(is_impatient) and updates and mismatch.symptom()[0] == "waits"
+
+
+def order_within_with(mismatch, _postgres):
+    """A statement writes one table in WITH and in its main part, and both servers run it.
+
+    PostgreSQL's manual calls the order of these writes unpredictable.
+    """
+    target = r"(?:insert into|update|delete from) (t\d)"
+    pattern = rf"^with changed as \({target}.* returning id, v\) {target}"
+    targets = re.search(pattern, mismatch.statement())
+    return bool(targets) and targets[1] == targets[2] and "waits" not in mismatch.symptom()
+
+
+def rewrite_of_referenced_table(mismatch, _postgres):
+    """Only the tested server waits, and a referenced table gets a new type of a column.
+
+    ShardForge then also locks the referring tables. It cannot rely on all nodes to answer.
+    """
+    referenced = set(re.findall(r"references (\w+)", str(mismatch.case)))
+    retyped = re.findall(r"alter table (\w+) alter v type", " ".join(mismatch.code()))
+    return mismatch.symptom()[1] == "waits" and not referenced.isdisjoint(retyped)
+
+
+def lock_of_online_build(mismatch, _postgres):
+    """In PostgreSQL a lock is not free while another session waits in CREATE INDEX CONCURRENTLY.
+
+    ShardForge's build holds no lock between its steps, because another node may continue it.
+    """
+    statements = {event.step.session: event.step.sql for event in mismatch.expected}
+    builders = [name for name, sql in statements.items() if "index concurrently" in sql]
+    is_building = any(name in mismatch.expected[-1].outcomes for name in builders)
+    is_blocked = mismatch.symptom()[0] in ("waits", "55P03")
+    return is_building and is_blocked and mismatch.session() not in builders
+
+
 def plan_or_row_order(mismatch, postgres):
     """PostgreSQL itself has another outcome up to this step in one of `layouts.ALTERNATIVES`.
 
@@ -109,6 +189,12 @@ def plan_or_row_order(mismatch, postgres):
     """
     if postgres is None:
         return False
+    tested = mismatch.expected[:-1] + [mismatch.actual]
+    for layout in LOCK_ALTERNATIVES if "partition" in str(mismatch.case) else ():
+        events = postgres.run(mismatch.case, layout, tested)
+        has_victims = all(has_deadlock(run[-1].outcomes) for run in (events, tested))
+        if events == tested or (has_victims and len(events) == len(tested)):
+            return True
     runs = (postgres.run(mismatch.case, layout, mismatch.expected) for layout in ALTERNATIVES)
     return any(depends_on_layout(events, mismatch.expected) for events in runs)
 
@@ -119,7 +205,19 @@ def depends_on_layout(events, expected):
 
 
 # If a rule applies, the outcome is accepted and the rest of the case is not compared.
-RULES = (other_victim, race_of_waiters, hidden_row, replaced_storage, plan_or_row_order)
+RULES = (
+    other_victim,
+    race_of_waiters,
+    order_within_with,
+    hidden_row,
+    replaced_storage,
+    stale_routine,
+    waiting_key_share,
+    two_rows_of_one_key,
+    rewrite_of_referenced_table,
+    lock_of_online_build,
+    plan_or_row_order,
+)
 
 
 def accepting_rule(mismatch, postgres):

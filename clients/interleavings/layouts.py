@@ -25,6 +25,10 @@ class Layout:
     has_gaps: bool = False
     # Extra indexes return the rows in this order of their ids: "asc" or "desc".
     index_order: str | None = None
+    # A plan scans and locks all partitions.
+    is_unpruned: bool = False
+    # The sessions have cached the bounds of the partitions, so they need no lock of the parent.
+    is_warm: bool = False
 
     def settings(self):
         """Returns the statements that configure the planner of a session."""
@@ -33,6 +37,8 @@ class Layout:
             disabled += [scan for scan in SCANS if scan != self.scan]
         if self.join:
             disabled += [join for join in JOINS if join != self.join]
+        if self.is_unpruned:
+            disabled.append("partition_pruning")
         return [f"set enable_{name} = off" for name in disabled]
 
     def setup_queries(self, setup):
@@ -79,6 +85,11 @@ ALTERNATIVES = (
     Layout("seqscan", "mergejoin", shuffle=1, has_gaps=True),
     Layout("bitmapscan", "nestloop", shuffle=1, is_reversed=True),
 )
+
+# These change only the locks of tables, so the tested server must have exactly their outcome.
+LOCK_ALTERNATIVES = (Layout(is_unpruned=True), Layout(is_warm=True))
+
+LOAD_BOUNDS = "select pg_get_partition_constraintdef(oid) from pg_class where relispartition"
 
 
 def draw_layout(seed):

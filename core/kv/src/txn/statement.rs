@@ -531,6 +531,8 @@ impl Transaction {
                     if shard != SYSTEM_SHARD {
                         reported = Some(ReportedWait::new(&self.source.reported_waits));
                         Box::pin(self.report_wait(shard)).await?;
+                    } else {
+                        Box::pin(self.link_session()).await?;
                     }
                 }
                 Err(SendError::Refused(error)) => break Err(TxnError::from_refusal(error)),

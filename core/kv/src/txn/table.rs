@@ -228,6 +228,9 @@ impl Transaction {
         let mut is_over = false;
         loop {
             let wait = if is_over { Wait::No } else { slices.next(now(), knob::lock_slice()) };
+            if wait != Wait::No {
+                self.link_session().await?;
+            }
             let body =
                 TableLockBody { txn: self.as_ref(), table, mode, held, users: users.clone(), wait };
             let body = RequestBody::LockTable(Box::new(body));

@@ -199,11 +199,7 @@ impl Transaction {
         let ShardResponse::Users(blockers) = self.source.ask(shard, body).await? else {
             return Ok(());
         };
-        if let Some(session) = self.session.get() {
-            let body = RequestBody::Link { txn: self.id, session };
-            self.source.ask(SYSTEM_SHARD, body).await?;
-        }
-        self.may_lock_in(SYSTEM_SHARD);
+        self.link_session().await?;
         match self.name_blockers(blockers.clone()).await {
             // The report may have taken so long that its blockers have given their locks back.
             Err(TxnError::Deadlock(_)) if !Box::pin(self.waits_for(shard, &blockers)).await? => {
@@ -211,6 +207,13 @@ impl Transaction {
             }
             result => result,
         }
+    }
+
+    /// Tells the system shard whose advisory locks wait with this transaction. Call it in each slice of a wait.
+    pub(super) async fn link_session(&self) -> Result<(), TxnError> {
+        self.may_lock_in(SYSTEM_SHARD);
+        let Some(session) = self.session.get() else { return Ok(()) };
+        self.source.ask(SYSTEM_SHARD, RequestBody::Link { txn: self.id, session }).await.map(drop)
     }
 
     /// Whether the transaction still waits for one of these others in a shard.

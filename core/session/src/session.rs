@@ -212,6 +212,7 @@ impl Session {
         if let Err(end) = self.start_up(*entrance).await {
             return end;
         }
+        self.services.clock.set_owner(self.user.oid);
         self.inbox.outlasts_drain.set(!self.is_of_call && self.replication.is_none());
         loop {
             if let Some(done) = self.run_batch_at_once() {

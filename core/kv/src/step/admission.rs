@@ -9,9 +9,7 @@
 //! Fair queueing (Demers et al., SIGCOMM 1989), ordered by start times because a cost is only known afterwards. CockroachDB's
 //! admission control also prefers running transactions.
 
-use std::collections::BTreeMap;
-
-use super::fair_queue::FairQueue;
+use super::fair_queue::{FairQueue, TaskOwner};
 use super::task::TaskId;
 use crate::knob;
 
@@ -46,11 +44,10 @@ pub(super) struct FairShare {
 pub(super) struct HeldTasks {
     used_units: u64,
     running: FairQueue,
-    /// By virtual time, and then by arrival. Each task has the cost of its last transaction.
-    starting: BTreeMap<(u64, u64), (TaskId, u64)>,
+    /// They are due at their virtual time. Each task has the cost of its last transaction.
+    starting: FairQueue<(TaskId, u64)>,
     /// The units that each waiting session would have got if all ran at the same time.
     virtual_time: u64,
-    arrivals: u64,
     /// The rounds in a row in which new transactions have waited for running ones. A long round counts as several.
     rounds_of_running: u64,
 }
@@ -75,15 +72,20 @@ impl HeldTasks {
         units + POLL_UNITS
     }
 
-    pub(super) fn hold(&mut self, id: TaskId, class: TaskClass, share: &mut FairShare) {
+    pub(super) fn hold(
+        &mut self,
+        owner: TaskOwner,
+        id: TaskId,
+        class: TaskClass,
+        share: &mut FairShare,
+    ) {
         if class == TaskClass::Starting {
             crate::mark!(StartHeld);
-            self.arrivals += 1;
             let cost = share.cost_units.min(knob::start_cost_max());
             share.start = self.virtual_time.max(share.start.min(self.virtual_time) + cost);
-            self.starting.insert((share.start, self.arrivals), (id, cost));
+            self.starting.insert(owner, share.start, (id, cost));
         } else {
-            self.running.push(id, share.poll_units);
+            self.running.push(owner, id, share.poll_units);
         }
     }
 
@@ -109,7 +111,7 @@ impl HeldTasks {
         if !self.running.is_empty() && (self.starting.is_empty() || !self.prefers_starts()) {
             return self.running.pop();
         }
-        let (_, (id, cost)) = self.starting.pop_first()?;
+        let (id, cost) = self.starting.pop()?;
         self.virtual_time += cost.div_ceil(self.starting.len() as u64 + 1);
         Some(id)
     }
@@ -138,12 +140,13 @@ mod tests {
             Self { stepper: Stepper::new(Rng::new(1)), names: Rc::default() }
         }
 
-        /// Starts a task that computes `units` at each wake. Returns the function that wakes it.
+        /// Starts a task that computes `units` at each wake. Returns the function that wakes it. Capitals have another owner.
         fn task(&mut self, name: char, class: TaskClass, units: u64) -> impl Fn() + use<> {
             let (sender, mut wakes) = mpsc::channel(1);
             let step = self.stepper.handle().clone();
             let names = Rc::clone(&self.names);
             self.stepper.spawn(async move {
+                step.set_owner(name.is_uppercase().into());
                 step.set_class(class);
                 while wakes.recv().await.is_some() {
                     names.borrow_mut().push(name);
@@ -195,6 +198,18 @@ mod tests {
         for order in ["abcx", "axbc"] {
             wakes.iter().for_each(|wake| wake());
             assert_eq!(String::from_iter((0..4).map(|_| bench.round())), order);
+        }
+    }
+
+    #[test]
+    fn owners_take_turns_however_many_tasks_they_have() {
+        for class in [TaskClass::Starting, TaskClass::Running] {
+            let mut bench = Bench::new();
+            let names = ['a', 'b', 'c', 'd', 'X', 'Y'];
+            let wakes = names.map(|name| bench.task(name, class, knob::round_units()));
+            wakes.iter().for_each(|wake| wake());
+            assert_eq!(bench.turn(), "a");
+            assert_eq!(String::from_iter((0..5).map(|_| bench.round())), "XbYcd");
         }
     }
 

@@ -176,6 +176,13 @@ impl StepHandle {
         }
     }
 
+    /// Sets the OID of the role for which the running task works. On a busy node the roles take turns.
+    pub fn set_owner(&self, role: u32) {
+        if let Some(id) = self.0.current.get() {
+            self.0.tasks.borrow_mut().set_owner(id, role);
+        }
+    }
+
     /// Returns the number of tasks that wait for admission.
     pub fn held_count(&self) -> usize {
         self.0.admission.borrow().len()

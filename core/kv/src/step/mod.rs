@@ -16,7 +16,7 @@
 //! # Invariants
 //!
 //! * Foreground tasks that are not held are polled in the order in which they were woken.
-//! * So are background tasks, unless their last poll has lasted two slices or more.
+//! * So are the background tasks of one owner, unless their last poll has lasted two slices or more.
 //! * Due timers fire in the order of (deadline, creation).
 //! * Time never goes back, and does not change while tasks run.
 

@@ -139,12 +139,12 @@ impl Stepper {
     #[inline]
     fn defer(&self, Woken { id, urgent }: Woken) -> bool {
         let shared = self.handle.shared();
-        let (is_background, class) = shared.tasks.borrow_mut().priority(id);
+        let (is_background, class, owner) = shared.tasks.borrow_mut().priority(id);
         if is_background {
             let mut background = shared.background.borrow_mut();
             if !urgent {
                 if !background.contains(id) {
-                    background.push(id, shared.tasks.borrow_mut().poll_units(id));
+                    background.push(owner, id, shared.tasks.borrow_mut().poll_units(id));
                 }
                 return true;
             }
@@ -154,7 +154,7 @@ impl Stepper {
             return false;
         }
         if let Some(share) = shared.tasks.borrow_mut().hold(id) {
-            shared.admission.borrow_mut().hold(id, class, share);
+            shared.admission.borrow_mut().hold(owner, id, class, share);
         }
         true
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::admission::FairShare;
+use super::fair_queue::TaskOwner;
 use super::{StepHandle, TaskClass};
 
 pub(super) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
@@ -100,6 +101,7 @@ struct Slot {
     /// Whether this is a background task.
     background: bool,
     class: TaskClass,
+    owner: TaskOwner,
     /// Whether the task waits for admission.
     is_held: bool,
     /// `None` while the task is polled.
@@ -153,7 +155,7 @@ impl TaskTable {
             Arc::new(TaskWaker { id, queued: AtomicBool::new(true), ready: self.ready.clone() });
         entry.live = true;
         entry.aborted = false;
-        (entry.background, entry.class, entry.is_held) = Default::default();
+        (entry.background, entry.class, entry.owner, entry.is_held) = Default::default();
         let waker = Waker::from(queued.clone());
         entry.running =
             Some(Running { future, waker, used: 0, share: FairShare::default(), queued });
@@ -175,10 +177,16 @@ impl TaskTable {
         }
     }
 
-    /// Returns whether a task is a background task, and its class.
+    pub(super) fn set_owner(&mut self, id: TaskId, owner: TaskOwner) {
+        if let Some(slot) = self.slot(id) {
+            slot.owner = owner;
+        }
+    }
+
+    /// Returns whether a task is a background task, its class and its owner.
     #[inline]
-    pub(super) fn priority(&mut self, id: TaskId) -> (bool, TaskClass) {
-        self.slot(id).map(|slot| (slot.background, slot.class)).unwrap_or_default()
+    pub(super) fn priority(&mut self, id: TaskId) -> (bool, TaskClass, TaskOwner) {
+        self.slot(id).map(|slot| (slot.background, slot.class, slot.owner)).unwrap_or_default()
     }
 
     /// Returns the work of a task's last poll.

@@ -218,7 +218,7 @@ fn add_password(endpoint: &mut Endpoint, data: Option<&Path>) {
             Ok(text) => {
                 endpoint.config.password(text.trim_end());
                 format!(
-                    "set PGPASSWORD or run `shardforge restore-superuser`, because the password in {name} is not valid"
+                    "set PGPASSWORD or run `shardforge restore-superuser`, because the role may not log in with the password in {name}"
                 )
             }
             Err(_) => format!(

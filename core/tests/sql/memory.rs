@@ -236,3 +236,20 @@ fn a_session_has_a_limited_number_of_channels() {
         run(&mut world, &client, sql);
     }
 }
+
+#[test]
+fn deferred_checks_count_as_memory_of_their_session() {
+    let (mut world, client) = start();
+    run(&mut world, &client, "create table p (a text primary key)");
+    run(&mut world, &client, "create table c (a text references p initially deferred)");
+    run(&mut world, &client, "insert into c values (null)");
+    // Each statement leaves a check of one megabyte, and the table keeps one row.
+    let count = limit::SESSION_MEMORY_MAX >> 20;
+    let update = |number| format!("update c set a = repeat('x', 1 << 20) || {number}");
+    run(&mut world, &client, "begin");
+    let mut replies = (0..count).map(|number| world.query(&client, &update(number)));
+    let error = replies.find(|reply| reply.contains("ERROR"));
+    assert!(error.is_some_and(|error| error.starts_with("ERROR 53200")));
+    run(&mut world, &client, "rollback; begin");
+    run(&mut world, &client, &update(0));
+}

@@ -15,7 +15,9 @@ use shardforge_kv::txn::ordered_locks::LockOutcome;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::objects::KeptMemory;
 use shardforge_sql::context::references::{ChangeOrder, ForeignKeyId};
+use shardforge_sql::context::routine_state::RoutineState;
 use shardforge_value::datum::{Datum, Row};
 
 /// Number of keys in one request.
@@ -180,7 +182,7 @@ pub(super) async fn check_removed(
 }
 
 /// Passes checks of a statement to its transaction. `triggers` are the places of the deferred triggers that it has passed
-/// with them.
+/// with them. Fails as [`keep_checks`].
 pub(super) fn defer(
     id: ForeignKeyId,
     key: &ForeignKeyDescriptor,
@@ -188,7 +190,7 @@ pub(super) fn defer(
     checks: (Vec<ChangeOrder>, Vec<Row>),
     triggers: &[EventPlace],
     context: &ExecContext,
-) {
+) -> Result<(), SqlError> {
     let is_added = stage == RowStage::AddedReference;
     let mut state = context.open.routines.borrow_mut();
     let table = (if is_added { id.0 } else { key.table }, key.oid, key.deferred);
@@ -203,8 +205,22 @@ pub(super) fn defer(
         let later = triggers.len() - triggers.partition_point(|place| *place < (order, stage, 0));
         let cause = (state.events.len() - later) as u32;
         let row = deferred.order.row.saturating_add(order.row);
-        of_key.add(ChangeOrder { cause, row }, values);
+        // The values are kept as a row and as a key.
+        let bytes = 2 * row_bytes(&values);
+        if of_key.add(ChangeOrder { cause, row }, values) {
+            keep_checks(&mut state, bytes, context)?;
+        }
     }
+    Ok(())
+}
+
+/// Counts the memory of new deferred checks until they have run for good. Fails with 53200 if the session keeps too much.
+pub(super) fn keep_checks(
+    state: &mut RoutineState,
+    bytes: usize,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    state.check_memory.get_or_insert_with(|| KeptMemory::new(&context.facts.objects)).add(bytes)
 }
 
 /// Lets the lock of a referenced key pass the fences of its table. Those of a new index or foreign key are only for writers.
@@ -238,7 +254,7 @@ pub async fn check_early(table: &TableDescriptor, context: &ExecContext) -> Resu
     for (id, values) in values {
         let Some((_, key)) = find_key(&catalog, id) else { continue };
         if context.open.constraint_modes().borrow().is_deferred(key) {
-            defer(id, key, RowStage::AddedReference, values.into_sorted(), &[], context);
+            defer(id, key, RowStage::AddedReference, values.into_sorted(), &[], context)?;
             continue;
         }
         while let Some(link) = ForeignLink::find(&*context.catalog()?, id)?

@@ -127,7 +127,7 @@ impl KeySchedule {
                 action::lock_removed(&link, &list.keys, context).await?;
                 if list.task == KeyTask::NoAction && modes.is_deferred(&link.key) {
                     let checks = (list.orders, list.keys);
-                    defer(id, &link.key, RowStage::RemovedKey, checks, triggers, context);
+                    defer(id, &link.key, RowStage::RemovedKey, checks, triggers, context)?;
                     continue;
                 }
                 list.find_triggers(&catalog);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::check::defer;
+use super::check::{defer, keep_checks};
 use super::link::find_key;
 use super::schedule::{KeySchedule, KeyTask};
 use crate::exclusion::check_new;
@@ -45,7 +45,7 @@ async fn run_queued(context: &Rc<ExecContext>) -> Result<(), SqlError> {
     for (id, values) in added {
         match find_key(&catalog, id).filter(|(_, key)| modes.is_deferred(key)) {
             Some((_, key)) => {
-                defer(id, key, RowStage::AddedReference, values.into_sorted(), &deferred, context)
+                defer(id, key, RowStage::AddedReference, values.into_sorted(), &deferred, context)?
             }
             None => schedule.add_checks(id, KeyTask::Added, values)?,
         }
@@ -113,6 +113,9 @@ pub async fn settle_deferred(
             break;
         }
         from = triggers.end;
+    }
+    if context.open.deferred().borrow().is_empty() {
+        state.borrow_mut().check_memory = None;
     }
     if let Some(tables) = &mut state.borrow_mut().checked_tables {
         Rc::make_mut(tables).retain(|(_, key, initially)| modes.defers(*key, Some(*initially)));
@@ -192,7 +195,14 @@ async fn check_entries(
     for (oid, NewEntries { keys, security }) in Vec::from_iter(entries.extract_if(.., is_due)) {
         let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else { continue };
         if modes.defers(oid, table.indexes[*at].options.deferred) {
-            context.open.deferred().borrow_mut().keys_of(oid, security).extend(keys);
+            let deferred = &mut *context.open.deferred().borrow_mut();
+            let kept = deferred.keys_of(oid, security);
+            for key in keys {
+                let bytes = 2 * size_of_val(&key) + key.0.len();
+                if kept.insert(key) {
+                    keep_checks(&mut context.open.routines.borrow_mut(), bytes, context)?;
+                }
+            }
         } else {
             let writer = context.resume(&security);
             let context = writer.as_deref().unwrap_or(context);

@@ -124,7 +124,8 @@ impl SessionObjects {
 
     /// Returns why the session cannot keep so much, or `None` if it can.
     fn excess(&self, bytes: usize, role_bytes: usize) -> Option<String> {
-        const OBJECTS: &str = "The prepared statements, portals, cursors and savepoints";
+        const OBJECTS: &str =
+            "The prepared statements, portals, cursors, savepoints and deferred checks";
         let session_max = limit::SESSION_MEMORY_MAX;
         if session_max < bytes {
             return Some(format!("{OBJECTS} of a session can use at most {session_max} bytes."));

@@ -34,11 +34,13 @@ pub struct KeyValues {
 }
 
 impl KeyValues {
-    /// Adds the values of a row, unless they are there already.
-    pub fn add(&mut self, order: ChangeOrder, values: Row) {
-        if self.encoded.insert(encoded(&values)) {
+    /// Adds the values of a row, unless they are there already. Returns whether they are new.
+    pub fn add(&mut self, order: ChangeOrder, values: Row) -> bool {
+        let is_new = self.encoded.insert(encoded(&values));
+        if is_new {
             self.rows.push((order, values));
         }
+        is_new
     }
 
     pub fn is_empty(&self) -> bool {

@@ -227,6 +227,8 @@ pub struct RoutineState {
     /// The positions in `events` in the order of firing.
     pub fired: Vec<usize>,
     pub checked_tables: CheckedTables,
+    /// The memory of the deferred checks of constraints.
+    pub check_memory: Option<KeptMemory>,
     /// Whether a procedure has begun the transaction, and has run no query in it.
     pub is_fresh: bool,
     /// Set by the first use of `ctid` or of a cursor.

@@ -227,7 +227,7 @@ pub struct IndexDescriptor {
     #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<IndexColumn>,
     /// Its expressions, predicate and other options.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "IndexOptions::has_nothing_stored")]
     pub options: IndexOptions,
 }
 

@@ -128,7 +128,11 @@ impl OpenTransaction {
             self.txn.release_locks(savepoint).await;
             self.txn.restore_table_uses(&state.tables);
         } else {
-            // The locks on the descriptors are still needed.
+            // The locks on the descriptors are still needed. These may be newer than the snapshot, which must stay.
+            let _view = match self.isolation {
+                Isolation::RepeatableRead => Some(self.txn.view_newest().await?.with_catalog()),
+                Isolation::ReadCommitted | Isolation::Serializable => None,
+            };
             self.replace_refused().await?;
         }
         if self.has_begun() && !self.catalog_is_own.get() {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use shardforge_core::base::id::{ShardId, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
-use shardforge_core::mvcc::version::{changes_identity, successor};
+use shardforge_core::mvcc::version::{changes_identity, is_exclusive, successor};
 use shardforge_core::replica::replica::Replica;
 use shardforge_core::replica::request::{
     GetBody, LockAnswer, LockBody, LockMode, LockTarget, RefreshBody, RequestBody, ScanBody,
@@ -116,7 +116,18 @@ impl View<'_> {
             LockAnswer::Locked(Some(found), _) => {
                 end.as_ref().is_none_or(|(from, _)| found.at < *from)
             }
-            LockAnswer::Ended { at, successor } => end == Some((*at, successor.clone())),
+            LockAnswer::Ended { at, successor } if end == Some((*at, successor.clone())) => true,
+            // KEY SHARE is told of a later version that was written under an exclusive lock. The row keeps its key.
+            LockAnswer::Ended { at, successor } => {
+                let is_reported = |version: &Written| {
+                    is_exclusive(&version.value)
+                        && self.visibility(version).is_some_and(|(from, _)| from == *at)
+                };
+                self.at < *at
+                    && successor.as_ref().is_some_and(|next| next.0 == key)
+                    && end.as_ref().is_none_or(|(from, _)| at < from)
+                    && versions.iter().any(is_reported)
+            }
             LockAnswer::Locked(None, _) => false,
             LockAnswer::Unlocked(_) | LockAnswer::Outdated => true,
         };

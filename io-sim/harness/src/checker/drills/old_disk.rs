@@ -111,7 +111,14 @@ pub(super) fn fork(Drill { world, rng, leader, follower, .. }: Drill<'_>) -> Ver
     let repeats_term = !sends_snapshot && rng.chance(0.5);
     if repeats_term {
         inject(world, Fault::Kill(follower, Duration::ZERO));
-        restart(world, leader)?;
+        inject(world, Fault::Kill(leader, Duration::ZERO));
+        world.run_for(SECOND);
+        // A log with earlier damage needs its peers at each start. Without the third node, no majority is left then.
+        let mut statuses = [leader, follower].into_iter().flat_map(|id| replicas(world, id));
+        if statuses.any(|(_, status)| !status.trusted) {
+            return Ok(());
+        }
+        recover(world, leader, "a restart")?;
     }
 
     // Commit rows that only the leader and the follower have.

@@ -314,7 +314,8 @@ impl Transaction {
 
     /// Whether the transaction may have written keys without their locks.
     pub fn is_unlocked(&self) -> bool {
-        self.checks_at_commit(&self.state.borrow())
+        let state = self.state.borrow();
+        state.has_unchecked_writes || self.checks_at_commit(&state)
     }
 
     /// Call this before an attempt to commit at `at` is sent.

@@ -133,6 +133,8 @@ pub(super) struct State {
     pub(super) phase: Phase,
     /// Inserts check their keys at once, also in an autocommit statement.
     pub(super) checks_at_once: bool,
+    /// Whether the buffer has writes from before `checks_at_once` was set, whose keys have no locks yet.
+    pub(super) has_unchecked_writes: bool,
     /// The first timestamp that was granted. It defines the transaction's age.
     pub(super) start: Timestamp,
     /// The timestamp of the current statement; zero before the first one.

@@ -96,10 +96,11 @@ impl Transaction {
     ///
     /// Those of [`Self::write`].
     pub async fn check_buffered_inserts(&self) -> Result<(), TxnError> {
-        if !self.checks_at_commit(&self.state.borrow()) {
+        if !self.is_unlocked() {
             return Ok(());
         }
         self.check_inserts_at_once();
+        self.state.borrow_mut().has_unchecked_writes = false;
         let inserts = self.state.borrow().buffer.unchecked_inserts();
         for inserts in inserts.chunks(knob::keys_read_max()) {
             self.check_free(inserts.iter().collect()).await?;
@@ -279,7 +280,9 @@ impl Transaction {
 
     /// Makes all later inserts check their keys at once, because a routine may handle the error or read the row.
     pub fn check_inserts_at_once(&self) {
-        self.state.borrow_mut().checks_at_once = true;
+        let state = &mut *self.state.borrow_mut();
+        state.has_unchecked_writes |= self.checks_at_commit(state) && !state.buffer.is_empty();
+        state.checks_at_once = true;
     }
 
     /// Returns whether the transaction has written a key that it has just locked.

@@ -209,7 +209,7 @@ impl Transaction {
         }
     }
 
-    /// Tells the system shard whose advisory locks wait with this transaction. Call it in each slice of a wait.
+    /// Reports to the system shard whose advisory locks wait with this transaction. Call it in each slice of a wait.
     pub(super) async fn link_session(&self) -> Result<(), TxnError> {
         self.may_lock_in(SYSTEM_SHARD);
         let Some(session) = self.session.get() else { return Ok(()) };

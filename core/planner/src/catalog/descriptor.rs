@@ -227,7 +227,7 @@ pub struct IndexDescriptor {
     #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<IndexColumn>,
     /// Its expressions, predicate and other options.
-    #[serde(default, skip_serializing_if = "IndexOptions::has_nothing_stored")]
+    #[serde(default, skip_serializing_if = "has_nothing_stored")]
     pub options: IndexOptions,
 }
 
@@ -312,6 +312,11 @@ pub struct TableDescriptor {
     /// The field that `ClusterVersion::TEST` adds. `ALTER TABLE … SET (upgrade_test)` sets it, and it has no effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub upgrade_test: bool,
+}
+
+/// Whether the stored options of an index have their defaults.
+fn has_nothing_stored(options: &IndexOptions) -> bool {
+    *options == IndexOptions { is_late: options.is_late, ..IndexOptions::default() }
 }
 
 /// A running VALIDATE CONSTRAINT or REFRESH MATERIALIZED VIEW CONCURRENTLY.

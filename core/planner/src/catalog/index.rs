@@ -187,11 +187,6 @@ impl IndexOptions {
             .is_none_or(|build| matches!(build.phase, BuildPhase::WriteOnly | BuildPhase::Replaced))
     }
 
-    /// Whether its stored fields have their defaults.
-    pub(super) fn has_nothing_stored(&self) -> bool {
-        *self == Self { is_late: self.is_late, ..Self::default() }
-    }
-
     /// Whether each row has an entry that consists of its columns.
     pub fn is_plain(&self) -> bool {
         self.has_all_rows() && self.collation.version.is_none()

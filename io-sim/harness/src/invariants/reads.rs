@@ -117,7 +117,7 @@ impl View<'_> {
                 end.as_ref().is_none_or(|(from, _)| found.at < *from)
             }
             LockAnswer::Ended { at, successor } if end == Some((*at, successor.clone())) => true,
-            // KEY SHARE is told of a later version that was written under an exclusive lock. The row keeps its key.
+            // The answer to KEY SHARE reports a later version that was written under an exclusive lock. The row keeps its key.
             LockAnswer::Ended { at, successor } => {
                 let is_reported = |version: &Written| {
                     is_exclusive(&version.value)

@@ -434,6 +434,16 @@ fn a_call_that_is_refused_charges_no_more_than_its_allowance() {
 }
 
 #[test]
+fn each_match_of_a_regular_expression_is_charged() {
+    let (mut world, client) = start();
+    let count = |matches: u32| format!("select regexp_count(repeat('a', {matches}), 'a')");
+    let before = work::total();
+    assert!(world.query(&client, &count(900_000)).contains("900000"));
+    assert!(900_000 < work::total() - before);
+    assert_fails(&mut world, &client, &count(3_000_000), "54001");
+}
+
+#[test]
 fn a_regular_expression_that_is_refused_is_charged() {
     let (mut world, client) = start();
     let before = work::total();

@@ -53,6 +53,8 @@ const READ_BYTES_PER_UNIT: usize = 50;
 const STATE_BYTES_PER_UNIT: usize = 64;
 /// Number of threads that a simulation advances by one byte for one unit of work.
 const MOVES_PER_UNIT: usize = 8;
+/// Units of work to begin the search for a match. A short match reads too few bytes to be charged for them.
+const MATCH_UNITS: u64 = 1;
 
 thread_local! {
     /// The cached expressions, beginning with the one that was used last.
@@ -312,7 +314,7 @@ pub struct Search<'a> {
     scratch: GroupScratch,
 }
 
-/// The memory for the groups of a match. A text may have millions of matches, so each one uses it again.
+/// The memory for the groups of a match. A text may have a million matches, so each one uses it again.
 #[derive(Default)]
 struct GroupScratch {
     one_pass: Option<onepass::Cache>,
@@ -518,6 +520,7 @@ impl Matches {
         if text.len() < self.at {
             return Ok(None);
         }
+        search.budget.spend(MATCH_UNITS)?;
         Ok(search.find(text, self.at)?.inspect(|found| {
             let next = text[found.end..].chars().next().map_or(1, char::len_utf8);
             self.at = found.end + if found.is_empty() { next } else { 0 };

@@ -259,6 +259,8 @@ pub struct WaitEdge {
     pub waiter: TxnId,
     /// The transaction that holds the lock.
     pub blocker: TxnId,
+    /// The shard of the lock, if the wait is only known from a report. Such a wait may be over.
+    pub reported_from: Option<crate::id::ShardId>,
 }
 
 /// The waits of a deadlock. The blocker of each is the waiter of the next.
@@ -267,7 +269,7 @@ pub struct WaitCycle(pub Vec<WaitEdge>);
 
 impl fmt::Display for WaitCycle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, WaitEdge { waiter, blocker }) in self.0.iter().enumerate() {
+        for (at, WaitEdge { waiter, blocker, .. }) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { "; " };
             write!(f, "{separator}{waiter} waits for {blocker}")?;
         }

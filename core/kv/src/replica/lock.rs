@@ -27,7 +27,7 @@ use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::{WaitCycle, WaitEdge};
-use shardforge_base::id::{Incarnation, NodeId, TableId, TxnId};
+use shardforge_base::id::{Incarnation, NodeId, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
 use shardforge_base::map::{FixedMap, FixedSet, KeyedMap};
@@ -106,6 +106,15 @@ struct Held {
     at: Mono,
 }
 
+/// The wait of a transaction for others, though not for a lock of this table.
+#[derive(Debug)]
+struct OuterWait {
+    txn: TxnRef,
+    blockers: Vec<TxnId>,
+    /// The shard of the lock, if that is another one.
+    reported_from: Option<ShardId>,
+}
+
 /// The result of [`LockTable::acquire`].
 #[derive(Debug)]
 pub enum Acquired {
@@ -126,8 +135,7 @@ pub struct LockTable {
     waiting: FixedMap<TxnId, Key>,
     /// The order of the waiters for all modes of a table.
     table_queues: FixedMap<TableId, Vec<tables::TableWaiter>>,
-    /// Transactions that wait for others, but not for a lock of this table.
-    elsewhere: FixedMap<TxnId, (TxnRef, Vec<TxnId>)>,
+    elsewhere: FixedMap<TxnId, OuterWait>,
     /// Sessions with advisory locks and their open transactions, in both directions.
     links: FixedMap<TxnId, TxnId>,
     /// Victims of deadlocks that had no waiting request. Their next request fails with this description.
@@ -325,10 +333,16 @@ impl LockTable {
     /// # Errors
     ///
     /// [`ReplicaError::Deadlock`] if that closes a cycle and this transaction is the victim.
-    pub fn wait_elsewhere(&mut self, txn: TxnRef, blockers: &[TxnId]) -> Result<(), ReplicaError> {
+    pub fn wait_elsewhere(
+        &mut self,
+        txn: TxnRef,
+        blockers: &[TxnId],
+        reported_from: Option<ShardId>,
+    ) -> Result<(), ReplicaError> {
         self.elsewhere.remove(&txn.id);
         if !blockers.is_empty() && !self.victims.contains_key(&txn.id) {
-            self.elsewhere.insert(txn.id, (txn, blockers.to_vec()));
+            let blockers = blockers.to_vec();
+            self.elsewhere.insert(txn.id, OuterWait { txn, blockers, reported_from });
             self.break_cycles(txn.id);
         }
         match self.victims.remove(&txn.id) {
@@ -531,8 +545,8 @@ impl LockTable {
 
     /// Returns the transactions that `txn` waits for, or that its session waits for.
     pub fn blockers_of(&self, txn: TxnId) -> Vec<TxnId> {
-        if let Some((_, blockers)) = self.elsewhere.get(&txn) {
-            return blockers.clone();
+        if let Some(wait) = self.elsewhere.get(&txn) {
+            return wait.blockers.clone();
         }
         if let Some(table) = self.waiting.get(&txn).and_then(tables::table_of) {
             return self.table_blockers(table, txn);
@@ -583,7 +597,7 @@ impl LockTable {
             return;
         }
         let waiting = |txn: &TxnId| match self.elsewhere.get(txn) {
-            Some((waiter, _)) => Some(*waiter),
+            Some(wait) => Some(wait.txn),
             None => self.waiter(*txn).map(|waiter| waiter.txn),
         };
         let victim = cycle
@@ -594,8 +608,11 @@ impl LockTable {
             .map(|(_, _, txn)| txn);
         let Some(victim) = victim else { return };
         let pairs = cycle.iter().zip(cycle.iter().cycle().skip(1));
-        let waits =
-            WaitCycle(pairs.map(|(&waiter, &blocker)| WaitEdge { waiter, blocker }).collect());
+        let edges = pairs.map(|(&waiter, &blocker)| {
+            let reported_from = self.elsewhere.get(&waiter).and_then(|wait| wait.reported_from);
+            WaitEdge { waiter, blocker, reported_from }
+        });
+        let waits = WaitCycle(edges.collect());
         let notified = match self.elsewhere.remove(&victim) {
             Some(_) => false, // reported with its next request
             None => self.stop_waiting(victim).is_none_or(|sender| {

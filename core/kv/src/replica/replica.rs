@@ -348,8 +348,8 @@ impl Replica {
                 self.coordinator_dead(*node, *incarnation);
                 Ok(ShardResponse::Done)
             }
-            RequestBody::Waits { txn, blockers } => {
-                self.leader.borrow_mut().locks.wait_elsewhere(*txn, blockers)?;
+            RequestBody::Waits { txn, blockers, shard } => {
+                self.leader.borrow_mut().locks.wait_elsewhere(*txn, blockers, Some(*shard))?;
                 Ok(ShardResponse::Done)
             }
             RequestBody::Blockers { txn } => {

@@ -132,6 +132,8 @@ pub enum RequestBody {
         txn: TxnRef,
         /// The transactions it waits for. Empty if it no longer waits.
         blockers: Vec<TxnId>,
+        /// The shard in which it waits.
+        shard: ShardId,
     },
     /// Reports the outcome of a prepared transaction.
     Settle(SettleBody),

@@ -311,7 +311,7 @@ impl AdvisoryLocks {
                     clock.sleep_until(began + REPEAT_PAUSE).await;
                 }
                 AdvisoryResult::NotAvailable => return Err(TxnError::LockTimeout),
-                AdvisoryResult::Deadlock(cycle) => return Err(TxnError::Deadlock(cycle)),
+                AdvisoryResult::Deadlock(cycle) => txn.confirm_deadlock(cycle).await?,
                 AdvisoryResult::Lost => return Err(lost()),
             }
         }

@@ -535,6 +535,9 @@ impl Transaction {
                         Box::pin(self.link_session()).await?;
                     }
                 }
+                Err(SendError::Refused(ReplicaError::Deadlock(cycle))) if shard == SYSTEM_SHARD => {
+                    Box::pin(self.confirm_deadlock(cycle)).await?;
+                }
                 Err(SendError::Refused(error)) => break Err(TxnError::from_refusal(error)),
                 Err(SendError::Unavailable | SendError::Lost) => {
                     let what = format!("{shard} has no leader that answers");
@@ -545,7 +548,7 @@ impl Transaction {
 
         // Withdraw the report. The wait is over, so a cycle that contains it is no deadlock.
         if reported.is_some() {
-            match Box::pin(self.name_blockers(Vec::new())).await {
+            match Box::pin(self.name_blockers(shard, Vec::new())).await {
                 Err(TxnError::Deadlock(_)) => {}
                 withdrawn => withdrawn?,
             }

@@ -257,6 +257,9 @@ impl Transaction {
                 }
                 Ok(other) => return Err(unexpected(&other)),
                 Err(SendError::Refused(ReplicaError::StillWaiting)) => {}
+                Err(SendError::Refused(ReplicaError::Deadlock(cycle))) => {
+                    self.confirm_deadlock(cycle).await?;
+                }
                 Err(SendError::Refused(error)) => return Err(TxnError::from_refusal(error)),
                 Err(SendError::Unavailable | SendError::Lost) => {
                     let what = format!("{SYSTEM_SHARD} has no leader that answers");
@@ -491,13 +494,6 @@ impl Transaction {
         };
         self.source.router.ask_nodes(close, collect).await;
         all
-    }
-
-    /// Reports to the system shard which transactions this one waits for. Its deadlock detection needs this, because
-    /// they may wait there for a lock of this transaction.
-    pub(super) async fn name_blockers(&self, blockers: Vec<TxnId>) -> Result<(), TxnError> {
-        let body = RequestBody::Waits { txn: self.as_ref(), blockers };
-        self.source.ask(SYSTEM_SHARD, body).await.map(|_| ())
     }
 
     /// Makes the shards of a table refuse writers with descriptor versions up to `index_ref.version`, permanently. Moves

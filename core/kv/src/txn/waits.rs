@@ -18,7 +18,7 @@ use super::types::LockWait;
 use crate::knob;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, ShardWrite, Wait};
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, WaitCycle};
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::time::Mono;
@@ -200,13 +200,20 @@ impl Transaction {
             return Ok(());
         };
         self.link_session().await?;
-        match self.name_blockers(blockers.clone()).await {
-            // The report may have taken so long that its blockers have given their locks back.
-            Err(TxnError::Deadlock(_)) if !Box::pin(self.waits_for(shard, &blockers)).await? => {
-                Ok(())
-            }
+        match self.name_blockers(shard, blockers).await {
+            Err(TxnError::Deadlock(cycle)) => Box::pin(self.confirm_deadlock(cycle)).await,
             result => result,
         }
+    }
+
+    /// Sends the report of a wait in `shard`. An empty list withdraws it.
+    pub(super) async fn name_blockers(
+        &self,
+        shard: ShardId,
+        blockers: Vec<TxnId>,
+    ) -> Result<(), TxnError> {
+        let body = RequestBody::Waits { txn: self.as_ref(), blockers, shard };
+        self.source.ask(SYSTEM_SHARD, body).await.map(drop)
     }
 
     /// Reports to the system shard whose advisory locks wait with this transaction. Call it in each slice of a wait.
@@ -216,11 +223,23 @@ impl Transaction {
         self.source.ask(SYSTEM_SHARD, RequestBody::Link { txn: self.id, session }).await.map(drop)
     }
 
-    /// Whether the transaction still waits for one of these others in a shard.
-    async fn waits_for(&self, shard: ShardId, others: &[TxnId]) -> Result<bool, TxnError> {
-        let response = self.source.ask(shard, RequestBody::Blockers { txn: self.id }).await?;
-        Ok(
-            matches!(response, ShardResponse::Users(now) if now.iter().any(|txn| others.contains(txn))),
-        )
+    /// Asks the shards whether the reported waits of a cycle still exist. A report outlives its wait if the blocker has lost or
+    /// released its lock meanwhile. The victim then continues to wait.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Deadlock`] if all waits exist.
+    pub(super) async fn confirm_deadlock(&self, cycle: WaitCycle) -> Result<(), TxnError> {
+        for edge in &cycle.0 {
+            let Some(shard) = edge.reported_from else { continue };
+            let response =
+                self.source.ask(shard, RequestBody::Blockers { txn: edge.waiter }).await?;
+            if !matches!(response, ShardResponse::Users(now) if now.contains(&edge.blocker)) {
+                // The system shard finds the same cycle until the report is withdrawn.
+                self.source.router.clock().sleep(knob::deadlock_report_every()).await;
+                return Ok(());
+            }
+        }
+        Err(TxnError::Deadlock(cycle))
     }
 }

@@ -100,7 +100,7 @@ fn the_search_ends_with_a_victim_that_waits_elsewhere_and_has_a_session() {
     table.link(txn(2).id, txn(12).id);
     assert!(granted(request(&mut table, 12, 0, Exclusive)));
     let _one = wait(request(&mut table, 1, 0, Exclusive));
-    let result = table.wait_elsewhere(txn(2), &[txn(1).id]);
+    let result = table.wait_elsewhere(txn(2), &[txn(1).id], None);
     assert!(matches!(result, Err(ReplicaError::Deadlock(_))));
 }
 

@@ -166,12 +166,12 @@ impl Replica {
             match wait {
                 Wait::Slice { .. } if until <= now => return Err(ReplicaError::StillWaiting),
                 _ if until <= now => break Err(ReplicaError::LockTimeout),
-                _ => self.leader.borrow_mut().locks.wait_elsewhere(waiter, &[owner])?,
+                _ => self.leader.borrow_mut().locks.wait_elsewhere(waiter, &[owner], None)?,
             }
             self.ports.clock.sleep_until(until.min(now + knob::spill_poll_every())).await;
             self.still(term)?;
         };
-        self.leader.borrow_mut().locks.wait_elsewhere(waiter, &[])?;
+        self.leader.borrow_mut().locks.wait_elsewhere(waiter, &[], None)?;
         result
     }
 }

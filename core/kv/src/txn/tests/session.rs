@@ -246,6 +246,19 @@ fn a_deadlock_ends_with_one_victim() {
     });
 }
 
+/// Seed 23000138.
+#[test]
+fn the_report_of_a_wait_that_is_over_causes_no_deadlock() {
+    with(|world| async move {
+        let holder = begin(&world);
+        update(&holder, 1, "x").await.unwrap();
+        let waiter = begin(&world);
+        update(&waiter, 2, "y").await.unwrap();
+        holder.name_blockers(ShardId(1), vec![waiter.id()]).await.unwrap();
+        assert_eq!(update(&waiter, 1, "y").await, Err(TxnError::LockTimeout));
+    });
+}
+
 #[test]
 fn a_lock_is_waited_for_no_longer_than_asked() {
     with(|world| async move {

@@ -589,7 +589,7 @@ impl<'a> Upsert<'a> {
         let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
         let outcomes = match txn.lock_in_order(locks, scope).await {
             Err(TxnError::LockTimeout) if !may_wait => Vec::new(),
-            outcomes => outcomes?,
+            outcomes => outcomes.map_err(|failure| self.run.context.write_error(failure))?,
         };
         let with_lock = |(outcome, (lock, mode)): (LockOutcome, (&KeyLock, LockMode))| {
             (outcome, (txn.held_mode(&lock.key) != mode).then(|| (lock.key.clone(), mode)))

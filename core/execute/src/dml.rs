@@ -173,24 +173,30 @@ pub(crate) async fn update(
     let mut finder = RowFinder::new(&plan.source, &access, &mode);
     let mut changed = Changed::default();
     while let Some(rows) = finder.next(run).await? {
-        if !rows.is_empty() {
-            update_rows(plan, &access, &keys, rows, &mut changed, run).await?;
+        if rows.is_empty() {
+            continue;
         }
+        let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
+        let table = (&access, &keys[..]);
+        if let Err(error) = update_rows(plan, table, rows, &mut writer, &mut changed, run).await {
+            return Err(Box::pin(writer.first_error(error)).await);
+        }
+        writer.finish().await?;
     }
     Ok(changed)
 }
 
 /// Updates locked rows and adds them to `changed`. Each comes with the wider row that the assignments read.
-/// `keys` is the result of [`key_columns`].
+/// The table comes with the result of [`key_columns`].
 async fn update_rows(
     plan: &UpdatePlan,
-    access: &Rc<TableAccess>,
-    keys: &[usize],
+    table: (&Rc<TableAccess>, &[usize]),
     rows: Vec<WideRow>,
+    writer: &mut TableWriter<'_>,
     changed: &mut Changed,
     run: &PlanState,
 ) -> Result<(), SqlError> {
-    let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
+    let (access, keys) = table;
     let first = if let ChangeSource::Join(source) = &plan.source { source.first } else { 0 };
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
@@ -235,7 +241,7 @@ async fn update_rows(
             }
         }
     }
-    writer.finish().await
+    Ok(())
 }
 
 /// Returns the assigned and computed columns to which a foreign key could refer, or that belong to a partition key. A change of their values needs a stronger

@@ -183,16 +183,12 @@ async fn first_obstacle(
 ) -> Result<Option<(Obstacle, Option<SqlError>)>, SqlError> {
     let txn = &context.open.txn;
     // A spilled entry needs no claim, because other transactions find its provisional version.
-    if let Some(rival) = claim(access, index, entries, |key| txn.has_buffered(key), context).await?
-    {
-        // The row of a deferred check may be gone. The check of several entries is repeated with fewer.
-        let [(key, values)] = entries else { return Ok(Some((rival, None))) };
-        let group = &values[..group_width(index)];
-        let entry = request(access, index, group, Span::point(Key::clone(key)));
-        let _view = txn.view_newest().await?;
-        let exists = scan_group(group, entry, context).await?.rows.iter().any(Found::is_own);
-        return Ok(exists.then_some((rival, None)));
+    let rival = claim(access, index, entries, |key| txn.has_buffered(key), context).await?;
+    if rival.is_some() && 1 < entries.len() {
+        return Ok(rival.map(|rival| (rival, None))); // the check is repeated with fewer
     }
+
+    // A stored entry is older than a claimed one, so it comes first.
     let _view = txn.view_newest().await?;
     let groups =
         BTreeSet::from_iter(entries.iter().map(|(_, values)| &values[..group_width(index)]));
@@ -204,7 +200,13 @@ async fn first_obstacle(
             return Ok(Some((Obstacle::Stored(old), Some(error))));
         }
     }
-    Ok(None)
+
+    // The row of a deferred check may be gone.
+    let (Some(rival), [(key, values)]) = (rival, entries) else { return Ok(None) };
+    let group = &values[..group_width(index)];
+    let entry = request(access, index, group, Span::point(Key::clone(key)));
+    let exists = scan_group(group, entry, context).await?.rows.iter().any(Found::is_own);
+    Ok(exists.then_some((rival, None)))
 }
 
 /// Claims the entries that `needs_claim` selects. Returns an entry of another transaction for which one of all must wait.

@@ -19,7 +19,8 @@ use crate::run::{BATCH_BYTES_MAX, BATCH_ROWS, PlanState, row_bytes};
 use crate::scan::Scanner;
 use crate::subquery::Subqueries;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::key::Key;
+use shardforge_base::id::IndexId;
+use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
@@ -62,6 +63,7 @@ impl<'a> RowFinder<'a> {
             if let ChangeSource::Scan(source) = self.source
                 && let Some(key) = point::key_of(&source.scan)
                 && locks_while_reading(source, run)
+                && !self.may_be_replaced(run)
                 && (self.mode.is_constant()
                     || run.context.open.isolation == Isolation::Serializable)
                 && let Some(rows) = self.lock_one(source, key, run).await?
@@ -74,6 +76,15 @@ impl<'a> RowFinder<'a> {
             Some(search) => Box::pin(search.next(run)).await,
             None => Ok(None),
         }
+    }
+
+    /// Whether another part of the statement may have changed the row under a weaker lock.
+    fn may_be_replaced(&self, run: &PlanState) -> bool {
+        self.mode.weakest == LockMode::Exclusive
+            && run.context.nesting.replaced.borrow().as_ref().is_some_and(|replaced| {
+                let Span { start, end } = self.access.span(IndexId(0));
+                replaced.range(start..end).next().is_some()
+            })
     }
 
     /// Reads and locks the row with a primary key in one request. Returns `None` if its new values must be checked first.
@@ -378,6 +389,9 @@ impl<'a> Search<'a> {
                 },
                 _ => break,
             }
+            if run.context.nesting.has_parts() {
+                Box::pin(self.follow_parts(known, run)).await?;
+            }
             for (row, wide) in self.candidates.range(known..) {
                 bytes += row_bytes(wide);
                 self.locks
@@ -387,6 +401,23 @@ impl<'a> Search<'a> {
                 shardforge_base::budget::check_memory(2 * bytes)?;
             }
         }
+        Ok(())
+    }
+
+    /// Compares the candidates from `first` on with the writes of the other parts of a statement with changes in WITH.
+    async fn follow_parts(&mut self, first: usize, run: &PlanState) -> Result<(), SqlError> {
+        let context = &run.context;
+        let mut new = self.candidates.split_off(first);
+        // A changed row is skipped, so it needs no stronger lock.
+        if let Some(replaced) = &*context.nesting.replaced.borrow() {
+            new.retain(|(row, _)| !replaced.contains(&row.key));
+        }
+        // An insert of the key of a candidate is a duplicate.
+        if new.iter().any(|(row, _)| context.open.txn.has_buffered(&row.key)) {
+            let checked = context.open.txn.check_buffered_inserts().await;
+            checked.map_err(|failure| context.write_error(failure))?;
+        }
+        self.candidates.append(&mut new);
         Ok(())
     }
 

@@ -75,19 +75,8 @@ pub(crate) async fn merge(
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable_in(&plan.source.table.schema, "MERGE")?;
     let mut merge = Merge::new(plan, access_of(known, &plan.source.table), run);
-    // A VOLATILE routine in a condition sees the earlier actions.
-    let mut conditions = plan.actions.iter().filter_map(|action| action.condition.as_ref());
-    let is_single = run.context.nesting.goes_row_by_row.get() && conditions.any(Expr::is_volatile);
-    if run.context.open.isolation == Isolation::Serializable && !is_single {
-        let chosen = merge.lock_all().await?;
-        merge.perform_all(chosen).await?;
-    } else {
-        let join = build(&plan.source.plan);
-        let mut join = if is_single { one_by_one(join) } else { join };
-        while let Some(rows) = join.pull(run).await? {
-            let chosen = merge.choose(rows).await?;
-            merge.perform_all(chosen).await?;
-        }
+    if let Err(error) = merge.run_join().await {
+        return Err(Box::pin(merge.writer.first_error(error)).await);
     }
     merge.writer.finish().await?;
     Ok(merge.changed)
@@ -110,6 +99,26 @@ impl<'a> Merge<'a> {
             .collect();
         let (locker, rechecker, used, changed) = Default::default();
         Self { plan, access, run, writer, assigned, keys, locker, rechecker, used, changed }
+    }
+
+    /// Performs the action of each row of the join.
+    async fn run_join(&mut self) -> Result<(), SqlError> {
+        let Self { plan, run, .. } = *self;
+        // A VOLATILE routine in a condition sees the earlier actions.
+        let mut conditions = plan.actions.iter().filter_map(|action| action.condition.as_ref());
+        let is_single =
+            run.context.nesting.goes_row_by_row.get() && conditions.any(Expr::is_volatile);
+        if run.context.open.isolation == Isolation::Serializable && !is_single {
+            let chosen = self.lock_all().await?;
+            return self.perform_all(chosen).await;
+        }
+        let join = build(&plan.source.plan);
+        let mut join = if is_single { one_by_one(join) } else { join };
+        while let Some(rows) = join.pull(run).await? {
+            let chosen = self.choose(rows).await?;
+            self.perform_all(chosen).await?;
+        }
+        Ok(())
     }
 
     /// Chooses all actions and locks their rows, for SERIALIZABLE. Repeats the join if one of the rows has changed.

@@ -53,6 +53,13 @@ impl<'a> WantedRow<'a> {
         let hash = access.hash_of_key(&key)?;
         Ok(KeyLock { index_ref: access.rows(), key, hash, mode: self.lock.mode, target })
     }
+
+    fn failure(&self, failure: TxnError, wait: LockWait, run: &PlanState) -> SqlError {
+        match failure {
+            TxnError::Duplicate { .. } => run.context.write_error(failure),
+            _ => lock_failure(failure, wait, &self.access.descriptor.name),
+        }
+    }
 }
 
 /// What a lock has found.
@@ -157,7 +164,7 @@ impl RowLocker {
             |row: &WantedRow<'_>| row.key_lock(row.key.clone(), txn.row_target(row.lock), run);
         let locks = rows.iter().map(key_lock).collect::<Result<Vec<_>, _>>()?;
         let scope = LockScope { command: run.command, since: None, wait };
-        let failed = |failure| lock_failure(failure, wait, &rows[0].access.descriptor.name);
+        let failed = |failure| rows[0].failure(failure, wait, run);
         for (row, outcome) in
             rows.iter().zip(txn.lock_in_order(&locks, scope).await.map_err(failed)?)
         {
@@ -240,7 +247,7 @@ pub(crate) async fn followed(
                 let lock = row.key_lock(key, target, run)?;
                 let scope = LockScope { command: run.command, since: Some(at), wait };
                 let outcomes = open.txn.lock_in_order(&[lock], scope).await;
-                let failed = |failure| lock_failure(failure, wait, &row.access.descriptor.name);
+                let failed = |failure| row.failure(failure, wait, run);
                 outcome = outcomes.map_err(failed)?.pop().unwrap_or(LockOutcome::Outdated);
             }
             // A spilled transaction may have moved the row once more, in another batch.
@@ -275,7 +282,8 @@ pub(crate) async fn make_exclusive(
     let scope = LockScope { command: run.command, since: None, wait: run.context.facts.wait };
     let mut rest = &locks[..];
     while !rest.is_empty() {
-        rest = &rest[txn.lock_in_order(rest, scope).await?.len()..];
+        let outcomes = txn.lock_in_order(rest, scope).await;
+        rest = &rest[outcomes.map_err(|failure| run.context.write_error(failure))?.len()..];
     }
     Ok(())
 }

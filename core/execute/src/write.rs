@@ -576,7 +576,7 @@ impl<'a> TableWriter<'a> {
     /// Returns the error of a statement whose row has failed. The keys of its earlier rows may not be checked yet, and come first.
     pub(crate) async fn first_error(&mut self, error: SqlError) -> SqlError {
         let is_of_row =
-            matches!(error.state.0, [b'2', b'1'..=b'3', ..] | [b'4', b'4', ..] | [b'P', ..]);
+            matches!(error.state.0, [b'2', b'1'..=b'3' | b'7', ..] | [b'4', b'4', ..] | [b'P', ..]);
         if !is_of_row || self.is_bulk {
             return error;
         }

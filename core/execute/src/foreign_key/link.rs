@@ -7,6 +7,7 @@ use std::rc::Rc;
 use crate::evaluator::Evaluator;
 use crate::partition::access_in;
 use crate::row_id::{LOOKS_MAX, OldRow, changed_too_often};
+use crate::row_locks::{RowLocker, WantedRow};
 use crate::run::{PlanState, row_bytes};
 use crate::scan::Scanner;
 use crate::scan_keys::key_value;
@@ -439,8 +440,14 @@ impl ForeignLink {
         &self,
         rows: &mut [(usize, OldRow)],
         lock: LockMode,
-        context: &ExecContext,
+        context: &Rc<ExecContext>,
     ) -> Result<bool, SqlError> {
+        // As for FOR KEY SHARE, a change under an exclusive lock gives 40001.
+        if lock == LockMode::KeyShared && context.open.isolation == Isolation::RepeatableRead {
+            let lock = RowLockMode { mode: lock, only_reads: true };
+            let wanted = rows.iter().map(|(_, row)| WantedRow::new(&self.child, row, lock));
+            Box::pin(RowLocker::lock_all(wanted, &PlanState::bare(context))).await?;
+        }
         let keys = rows.iter().map(|(_, row)| row.key.clone()).collect();
         let locking = Locking { mode: lock, wait: context.facts.wait };
         let newest = lock_rows(&self.child, keys, locking, CommandNumber::NEWEST, context).await?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::command::ReadPoint;
 use super::error::TxnError;
@@ -95,13 +95,21 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// [`TxnError`] if the first lock is not available.
+    /// [`TxnError`] if the first lock is not available. Before a wait, those of [`Self::check_buffered_inserts`].
     pub async fn lock_in_order(
         &self,
         locks: &[KeyLock],
         scope: LockScope,
     ) -> Result<Vec<LockOutcome>, TxnError> {
         Box::pin(rerouted(async || {
+            // The earlier rows of a single statement lock their new keys before this one waits.
+            if scope.wait != LockWait::No && self.has_unlocked_writes() {
+                match self.lock_first_keys(locks, LockScope { wait: LockWait::No, ..scope }).await {
+                    Ok(outcomes) if !outcomes.is_empty() => return Ok(outcomes),
+                    Ok(_) | Err(TxnError::LockTimeout) => self.check_before_wait().await?,
+                    Err(error) => return Err(error),
+                }
+            }
             let outcomes = self.lock_first_keys(locks, scope).await?;
             match outcomes.is_empty() && !locks.is_empty() {
                 true if scope.wait == LockWait::No => Err(TxnError::LockTimeout),
@@ -110,6 +118,15 @@ impl Transaction {
             }
         }))
         .await
+    }
+
+    fn has_unlocked_writes(&self) -> bool {
+        self.is_unlocked() && !self.state.borrow().buffer.is_empty()
+    }
+
+    /// The check calls [`Self::lock_in_order`] itself, so its future needs a type that does not contain that one.
+    fn check_before_wait(&self) -> LocalBoxFuture<'_, Result<(), TxnError>> {
+        Box::pin(self.check_buffered_inserts())
     }
 
     /// One attempt of `lock_in_order`. Only a single request waits, so with several the result may be empty.

@@ -133,8 +133,8 @@ impl Transaction {
         if self.options.isolation == Isolation::Serializable {
             return self.lock_referenced_keys(index_ref, keys, wait).await;
         }
-        let target =
-            LockTarget::Row { only_reads: true, is_fixed: false, reports_exclusive: false };
+        let reports_exclusive = self.options.isolation == Isolation::RepeatableRead;
+        let target = LockTarget::Row { only_reads: true, is_fixed: false, reports_exclusive };
         let lock = |(key, hash): &RoutedKey| KeyLock {
             index_ref,
             key: key.clone(),

@@ -206,6 +206,9 @@ pub(crate) async fn maintain(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let open = &context.open;
+    if !statement.skips_locked {
+        await_named(statement, context).await?;
+    }
     for (table, is_named) in permitted(statement, verb, context).await? {
         // VACUUM alone renews only existing statistics, and releases the lock before the next table.
         let savepoint = (!statement.analyze).then(|| open.set_inner_savepoint());
@@ -237,6 +240,23 @@ pub(crate) async fn maintain(
             let now = context.services.clock.now().wall;
             context.services.common.statistics.count_analysis(table.oid, false, now);
         }
+    }
+    Ok(())
+}
+
+/// Waits for the schema changes of the named tables, so that their names are looked up afterwards. Keeps no lock.
+async fn await_named(statement: &Vacuum, context: &ExecContext) -> Result<(), SqlError> {
+    let open = &context.open;
+    let mode = TableLockMode::AccessShare;
+    for (name, _) in &statement.tables {
+        let table = names::table(context, &*open.catalog().await?, name).ok();
+        let Some(table) = table.filter(|table| open.txn.is_closed(table.id, mode)) else {
+            continue;
+        };
+        let savepoint = open.set_inner_savepoint();
+        open.lock_relation(table.id, mode, context.facts.wait, &context.services).await?;
+        open.roll_back_to(savepoint.number, &context.services).await?;
+        open.release_inner_savepoint(savepoint);
     }
     Ok(())
 }

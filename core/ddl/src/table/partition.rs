@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use crate::common::{lock, names};
 use crate::table::backfill::Rows;
@@ -20,6 +21,7 @@ use shardforge_execute::foreign_key::settle_table;
 use shardforge_execute::partition::{access_in, is_within};
 use shardforge_execute::planned::PlanFacts;
 use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::{self, AlterTableAction, ObjectName, PartitionBound};
 use shardforge_pg_catalog::constraint_text;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -32,6 +34,11 @@ use shardforge_value::expr::Expr;
 
 /// The lock of a table that gets a partition. The callers that need a stronger one have taken it.
 const PARENT_MODE: TableLockMode = TableLockMode::ShareUpdateExclusive;
+
+/// How long DETACH CONCURRENTLY delays the other transactions at its first attempt.
+const FIRST_QUEUE_TIME: Duration = Duration::from_millis(50);
+/// The last one of these attempts queues for about a minute.
+const SHORT_QUEUE_ATTEMPTS: u32 = 11;
 
 /// Locks a table again after a change of this statement.
 pub(crate) async fn lock_again(
@@ -71,6 +78,9 @@ pub(crate) async fn alter(
     action: &AlterTableAction,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    if let AlterTableAction::Detach { name, concurrently: true, .. } = action {
+        lock_between_users([table, name], context).await?;
+    }
     let is_attach = matches!(action, AlterTableAction::Attach(..));
     let mode = if is_attach { PARENT_MODE } else { TableLockMode::AccessExclusive };
     let parent = lock::named_table_in(context, table, mode).await?.value;
@@ -97,6 +107,45 @@ pub(crate) async fn alter(
         }
         _ => unreachable!("the caller passes no other action"),
     }
+}
+
+/// Locks tables exclusively for DETACH CONCURRENTLY. It waits for their open transactions outside the queue, so new ones go on.
+/// Then it queues for a short time. If these have not ended by then, it repeats both steps and queues twice as long.
+async fn lock_between_users(
+    names: [&ObjectName; 2],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let open = &context.open;
+    let catalog = open.catalog().await?;
+    let mut tables = Vec::new();
+    for name in names {
+        tables.push(names::table(context, &catalog, name)?);
+    }
+    // The caller reports a table that is no partition. The role may not lock that one.
+    if tables[1].parent.as_ref().is_none_or(|link| link.oid != tables[0].oid) {
+        return Ok(());
+    }
+    for attempt in 0..SHORT_QUEUE_ATTEMPTS {
+        for table in &tables {
+            open.txn.await_users(table.id, context.facts.wait).await?;
+        }
+        let wait = LockWait::Timeout(FIRST_QUEUE_TIME * (1 << attempt));
+        let savepoint = open.set_inner_savepoint();
+        let locked = async {
+            for table in &tables {
+                open.txn.take_table_lock(table.id, TableLockMode::AccessExclusive, wait).await?;
+            }
+            Ok(())
+        };
+        let locked = locked.await;
+        if locked != Err(TxnError::LockTimeout) {
+            open.release_inner_savepoint(savepoint);
+            return Ok(locked?);
+        }
+        open.roll_back_to(savepoint.number, &context.services).await?;
+        open.release_inner_savepoint(savepoint);
+    }
+    Ok(()) // the caller queues as a plain DETACH does
 }
 
 /// Gives a partition a CHECK constraint for its bounds, unless it has one or they contain a hash.

@@ -446,8 +446,10 @@ pub struct FenceBody {
 pub struct CloseBody {
     /// The table.
     pub table: TableId,
-    /// The wanted mode. Running uses that conflict with it must end, and new ones ask the system shard.
+    /// The wanted mode. Running uses that conflict with it must end.
     pub mode: TableLockMode,
+    /// Whether new uses must ask the system shard.
+    pub is_closing: bool,
     /// The schema change.
     pub txn: TxnId,
     /// The longest time until the response, in milliseconds.

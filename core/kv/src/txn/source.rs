@@ -227,12 +227,15 @@ impl TxnSource {
     /// Closes a table to this node's transactions, and waits for those that use it. Returns the ones that still use
     /// it at the end of the time slice.
     pub async fn close_table(self: Rc<Self>, body: CloseBody) -> ShardResponse {
-        let CloseBody { table, mode, txn, slice_ms } = body;
+        let CloseBody { table, mode, is_closing, txn, slice_ms } = body;
         let clock = self.router.clock();
         let until =
             clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(knob::lock_slice());
         let close = move |source: Rc<Self>| async move {
-            source.uses.close(source.router.clock(), table, mode, txn, until).await
+            if is_closing {
+                source.uses.close(table, mode);
+            }
+            source.uses.await_users(source.router.clock(), table, mode, txn, until).await
         };
         // A stalled cell counts as a user, so that the caller gets an answer and can give up. No transaction has the number 0.
         let spare = (clock.now().mono + knob::attempt_timeout()).since(until) / 2;

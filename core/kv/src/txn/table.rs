@@ -252,7 +252,7 @@ impl Transaction {
                 Ok(ShardResponse::Done) => {
                     let slice = slices.next(now(), knob::deadlock_report_every());
                     let patience = if users.is_some() { slice } else { Wait::No };
-                    users = Some(self.close_table(table, mode, patience).await);
+                    users = Some(self.users_of(table, mode, true, patience).await);
                     is_over = matches!(slices.next(now(), Duration::ZERO), Wait::Last { .. });
                 }
                 Ok(other) => return Err(unexpected(&other)),
@@ -477,13 +477,53 @@ impl Transaction {
         }
     }
 
-    /// Closes a table on all nodes, and returns the holders that conflict with a mode. It waits only at the first node that has one.
-    async fn close_table(&self, table: TableId, mode: TableLockMode, wait: Wait) -> Vec<TxnId> {
+    /// Waits for the end of the transactions that have locked a table now. Takes no lock, so nobody waits for this one.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first, or in a deadlock.
+    pub async fn await_users(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+        let mode = TableLockMode::AccessExclusive;
+        self.timestamp().await?;
+        let clock = self.source.router.clock();
+        let slices = Slices::new(wait, clock.now().mono);
+        let _waiting = self.begin_table_wait(table, mode);
+        let mut older = self.users_of(table, mode, false, Wait::No).await;
+        while !older.is_empty() {
+            self.link_session().await?;
+            self.name_blockers(SYSTEM_SHARD, older.clone()).await?;
+            let slice = slices.next(clock.now().mono, knob::deadlock_report_every() / 4);
+            clock.sleep(slice.duration()).await;
+            let users = BTreeSet::from_iter(self.users_of(table, mode, false, Wait::No).await);
+            older.retain(|txn| users.contains(txn));
+            if older.is_empty() || !matches!(slice, Wait::Slice { .. }) {
+                self.name_blockers(SYSTEM_SHARD, Vec::new()).await?;
+                break;
+            }
+        }
+        if older.is_empty() { Ok(()) } else { Err(TxnError::LockTimeout) }
+    }
+
+    /// Returns the holders of a table on all nodes that conflict with a mode. It waits only at the first node that has one.
+    async fn users_of(
+        &self,
+        table: TableId,
+        mode: TableLockMode,
+        is_closing: bool,
+        wait: Wait,
+    ) -> Vec<TxnId> {
         let slice_ms = Cell::new(Wait::slice_ms(wait.duration()));
         let txn = self.id;
         let mut all = Vec::new();
-        let close =
-            || RequestBody::CloseTable(CloseBody { table, mode, txn, slice_ms: slice_ms.get() });
+        let close = || {
+            RequestBody::CloseTable(CloseBody {
+                table,
+                mode,
+                is_closing,
+                txn,
+                slice_ms: slice_ms.get(),
+            })
+        };
         let collect = |response| {
             if let ShardResponse::Users(users) = response {
                 all.extend(users);

@@ -124,9 +124,16 @@ impl TableUses {
         }
     }
 
-    /// Closes a table to the weak modes that conflict with `mode`. Waits until the conflicting locks of transactions other than `by`
-    /// have ended, or until `until`. Returns the remaining holders.
-    pub(super) async fn close(
+    /// Closes a table to the weak modes that conflict with `mode`.
+    pub(super) fn close(&self, table: TableId, mode: TableLockMode) {
+        if let Some(from) = mode.closes_from() {
+            self.add_closed(table, from);
+        }
+    }
+
+    /// Waits until the locks of transactions other than `by` that conflict with `mode` have ended, or until `until`. Returns the
+    /// remaining holders. Only a closed table may be awaited.
+    pub(super) async fn await_users(
         &self,
         clock: &StepHandle,
         table: TableId,
@@ -134,9 +141,6 @@ impl TableUses {
         by: TxnId,
         until: Mono,
     ) -> Vec<TxnId> {
-        if let Some(from) = mode.closes_from() {
-            self.add_closed(table, from);
-        }
         loop {
             let users = self.users(table, mode, by);
             if users.is_empty() {

@@ -13,7 +13,7 @@ use crate::store::publish;
 use crate::store::rows;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
-use shardforge_base::table_lock::TableLockModes;
+use shardforge_base::table_lock::{TableLockMode, TableLockModes};
 use shardforge_kv::txn::types::{Isolation, LockWait};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::system_table::Descriptor;
@@ -126,7 +126,7 @@ impl OpenTransaction {
             || Box::pin(self.publish_undone(savepoint, &state, services)).await?
         {
             self.txn.release_locks(savepoint).await;
-            self.txn.restore_table_uses(&state.tables);
+            self.txn.restore_table_uses(&self.with_sequences(&state.tables, services));
         } else {
             // The locks on the descriptors are still needed. These may be newer than the snapshot, which must stay.
             let _view = match self.isolation {
@@ -139,6 +139,26 @@ impl OpenTransaction {
             self.renew_catalog(services).await?;
         }
         Ok(())
+    }
+
+    /// Adds the sequences that the transaction has used or changed to earlier table locks. As in PostgreSQL, they stay locked.
+    fn with_sequences(
+        &self,
+        earlier: &[(TableId, TableLockModes)],
+        services: &Services,
+    ) -> Vec<(TableId, TableLockModes)> {
+        let mut all = BTreeMap::from_iter(earlier.iter().copied());
+        let catalog = services.catalog.newest();
+        for (id, modes) in self.txn.table_uses() {
+            let is_sequence =
+                catalog.as_ref().is_some_and(|all| all.sequence_by_oid(id.0).is_some());
+            let draws = [TableLockMode::RowExclusive, TableLockMode::ShareRowExclusive];
+            if is_sequence && draws.into_iter().any(|mode| modes.contains(mode)) {
+                let kept = all.entry(id).or_default();
+                *kept = kept.with(TableLockMode::RowExclusive);
+            }
+        }
+        all.into_iter().collect()
     }
 
     /// Returns the tables that the transaction uses. Savepoints share a list that has not changed.

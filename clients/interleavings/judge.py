@@ -117,19 +117,26 @@ def replaced_storage(mismatch, _postgres):
 
 
 def two_rows_of_one_key(mismatch, postgres):
-    """In PostgreSQL the session sees two rows with one primary key before this step.
+    """In PostgreSQL a session has seen two rows with one primary key up to this step.
 
     Its snapshot has a row that another session has deleted, and it has inserted that key again.
     """
     tables = re.findall(r"create table (\w+) \(id int primary key", str(mismatch.case))
     if postgres is None or not tables or "repeatable read" not in str(mismatch.case):
         return False
-    steps = tuple(event.step for event in mismatch.expected[:-1])
+    steps = tuple(event.step for event in mismatch.expected)
     queries = [f"select id from {table} group by id having count(*) > 1" for table in tables]
-    probe = Step(mismatch.session(), " union all ".join(queries))
-    events = postgres.run(replace(mismatch.case, steps=(*steps, probe)))
-    outcome = next(event for event in events if event.step == probe).outcomes[probe.session]
-    return outcome[-1].startswith("SELECT") and len(outcome) > 1
+    fixed = {step.session for step in steps if "repeatable read" in step.sql}
+    for count, event in enumerate(mismatch.expected, start=1):
+        for session in sorted(fixed.intersection(event.outcomes)):
+            if outcome_class(event.outcomes[session]) != "succeeds":
+                continue
+            probe = Step(session, " union all ".join(queries))
+            events = postgres.run(replace(mismatch.case, steps=(*steps[:count], probe)))
+            outcome = next(event for event in events if event.step == probe).outcomes[session]
+            if outcome[-1].startswith("SELECT") and len(outcome) > 1:
+                return True
+    return False
 
 
 def stale_routine(mismatch, _postgres):
@@ -149,24 +156,27 @@ def waiting_key_share(mismatch, _postgres):
 
 
 def order_within_with(mismatch, _postgres):
-    """A statement writes one table in WITH and in its main part, and both servers run it.
+    """A statement writes one table in its main part and in WITH, or in a trigger of that.
 
     PostgreSQL's manual calls the order of these writes unpredictable.
     """
     target = r"(?:insert into|update|delete from) (t\d)"
     pattern = rf"^with changed as \({target}.* returning id, v\) {target}"
     targets = re.search(pattern, mismatch.statement())
-    return bool(targets) and targets[1] == targets[2] and "waits" not in mismatch.symptom()
+    if not targets or "waits" in mismatch.symptom():
+        return False
+    trigger = rf"function on_{targets[1]}\(\).* update {targets[2]} "
+    return targets[1] == targets[2] or bool(re.search(trigger, str(mismatch.case)))
 
 
 def rewrite_of_referenced_table(mismatch, _postgres):
-    """Only the tested server waits, and a referenced table gets a new type of a column.
+    """Only the tested server waits or deadlocks, and a referenced table gets a new type of a column.
 
     ShardForge then also locks the referring tables. It cannot rely on all nodes to answer.
     """
     referenced = set(re.findall(r"references (\w+)", str(mismatch.case)))
     retyped = re.findall(r"alter table (\w+) alter v type", " ".join(mismatch.code()))
-    return mismatch.symptom()[1] == "waits" and not referenced.isdisjoint(retyped)
+    return mismatch.symptom()[1] in ("waits", "40P01") and not referenced.isdisjoint(retyped)
 
 
 def lock_of_online_build(mismatch, _postgres):
@@ -179,6 +189,69 @@ def lock_of_online_build(mismatch, _postgres):
     is_building = any(name in mismatch.expected[-1].outcomes for name in builders)
     is_blocked = mismatch.symptom()[0] in ("waits", "55P03")
     return is_building and is_blocked and mismatch.session() not in builders
+
+
+def futile_wait(mismatch, postgres):
+    """The tested server fails at once. PostgreSQL waits, and then fails in the same way.
+
+    That holds if the other transactions commit and if they roll back, so the wait decides nothing.
+    """
+    wanted, found = mismatch.symptom()
+    session = mismatch.session()
+    if postgres is None or wanted != "waits" or found in ("succeeds", "55P03", "40P01"):
+        return False
+    steps = tuple(event.step for event in mismatch.expected)
+    others = sorted({step.session for step in steps} - {session})
+    for end in ("commit", "rollback"):
+        case = replace(mismatch.case, steps=steps + tuple(Step(name, end) for name in others))
+        outcomes = (event.outcomes.get(session) for event in postgres.run(case)[len(steps):])
+        outcome = next((outcome for outcome in outcomes if outcome != WAITS), None)
+        if outcome is None or sqlstate(outcome) != found:
+            return False
+    return True
+
+
+def later_row_first(mismatch, postgres):
+    """PostgreSQL stops at an exclusion constraint. Without these it has the tested outcome.
+
+    ShardForge checks the unique keys of a batch of rows before their exclusion constraints.
+    """
+    setup = tuple(sql for sql in mismatch.case.setup if " exclude using " not in sql)
+    if postgres is None or setup == mismatch.case.setup or mismatch.symptom()[0] != "23P01":
+        return False
+    tested = mismatch.expected[:-1] + [mismatch.actual]
+    is_stopped = mismatch.symptom()[1] in ("23505", "waits")
+    return is_stopped and postgres.run(replace(mismatch.case, setup=setup), DEFAULT, tested) == tested
+
+
+def needless_refusal(mismatch, _postgres):
+    """PostgreSQL refuses a new label of an enum, or a schema change before the check of a key."""
+    state = mismatch.symptom()[0]
+    has_deferred_key = re.search(r"add (unique|exclude).* initially deferred", str(mismatch.case))
+    return state == "55P04" or (state == "55006" and bool(has_deferred_key))
+
+
+def early_reference(mismatch, _postgres):
+    """A single INSERT waits in PostgreSQL. Here it deadlocks with a use of the table it refers to.
+
+    Its commit checks its key, so it has locked the referenced row before that wait.
+    """
+    table = re.match(r"insert into (t\d)", mismatch.statement())
+    parent = table and re.search(rf"{table[1]} add foreign key .* references (t\d)", str(mismatch.case))
+    steps = [event.step for event in mismatch.expected if event.step.session == mismatch.session()]
+    bounds = [step.sql for step in steps if re.fullmatch(r"begin.*|commit|rollback", step.sql)]
+    is_single = not bounds or not bounds[-1].startswith("begin")
+    is_used = bool(parent) and parent[1] in mismatch.code()[-1]
+    return is_single and is_used and mismatch.symptom() == ("waits", "40P01")
+
+
+def second_index_build(mismatch, _postgres):
+    """Only the tested server waits in CREATE INDEX, and another session has run that on its table."""
+    target = r"create (?:unique )?index on (t\d)"
+    table = re.search(target, mismatch.statement())
+    others = [event.step.sql for event in mismatch.expected if event.step.session != mismatch.session()]
+    is_second = bool(table) and table[1] in re.findall(target, " ".join(others))
+    return is_second and mismatch.symptom()[1] == "waits"
 
 
 def plan_or_row_order(mismatch, postgres):
@@ -216,7 +289,12 @@ RULES = (
     two_rows_of_one_key,
     rewrite_of_referenced_table,
     lock_of_online_build,
+    early_reference,
+    second_index_build,
+    needless_refusal,
     plan_or_row_order,
+    futile_wait,
+    later_row_first,
 )
 
 

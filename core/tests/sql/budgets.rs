@@ -444,6 +444,17 @@ fn each_match_of_a_regular_expression_is_charged() {
 }
 
 #[test]
+fn a_call_with_a_small_result_cannot_take_the_product_of_its_arguments() {
+    let (mut world, client) = start();
+    for call in [
+        r"regexp_replace(repeat('a', 9000), 'a', repeat('\1', 5000), 'g')",
+        "format(repeat('%2$*1$s', 500), repeat('0', 400000), '')",
+    ] {
+        assert_fails(&mut world, &client, &format!("select {call}"), "54001");
+    }
+}
+
+#[test]
 fn a_regular_expression_that_is_refused_is_charged() {
     let (mut world, client) = start();
     let before = work::total();

@@ -11,8 +11,11 @@ use super::series::column;
 use crate::datum::Datum;
 use crate::expr::{Matches, Search, escape_character, like_matches, with_backslash, with_regex};
 use crate::types::DataType;
-use crate::types::bounds::{ArrayBuilder, check_size};
+use crate::types::bounds::{ArrayBuilder, WorkBudget, check_size};
 use crate::types::case::lower_case;
+
+/// Number of parts of a replacement that one unit of work expands.
+const PARTS_PER_UNIT: usize = 8;
 
 functions!(
     #[sql(850 textlike(TEXT, TEXT) -> BOOL as "~~", Immutable)]
@@ -93,6 +96,7 @@ functions!(
         let mut left = bounded(n.or(Some((!flags.global).into())), "n", 0..)?;
         let template = template(replacement);
         let with_groups = template.iter().any(|part| matches!(part, Part::Group(1..)));
+        let budget = WorkBudget::begin();
         flags.search(pattern, |search| {
             let Some(start) = start else { return Ok(Datum::text(string)) };
             let mut out = String::new();
@@ -109,6 +113,8 @@ functions!(
                 end = found.end;
                 let whole = [Some(found.clone())];
                 let groups = if with_groups { search.groups(string, found)? } else { &whole };
+                // Empty parts add no bytes to the result.
+                budget.spend((template.len() / PARTS_PER_UNIT) as u64)?;
                 for part in &template {
                     match part {
                         Part::Text(text) => out.push_str(text),

@@ -9,7 +9,10 @@ use crate::expr::{EvalContext, cast};
 
 use super::BindHook;
 use crate::types::DataType;
-use crate::types::bounds::{ArrayBuilder, check_size};
+use crate::types::bounds::{ArrayBuilder, WorkBudget, check_size};
+
+/// Number of bytes of a width that one unit of work parses.
+const WIDTH_BYTES_PER_UNIT: u64 = 32;
 
 functions!(
     #[sql(1282 quote_ident(TEXT) -> TEXT, Immutable)]
@@ -68,6 +71,7 @@ functions!(
         let mut out = String::new();
         let mut chars = template.chars().peekable();
         let mut next_arg = 1;
+        let budget = WorkBudget::begin();
         while let Some(c) = chars.next() {
             if c != '%' {
                 out.push(c);
@@ -92,6 +96,8 @@ functions!(
             // With `*`, the width is an argument. A negative width aligns to the left.
             let width = if chars.next_if_eq(&'*').is_some() {
                 let given = argument(take_position(&mut chars)?)?;
+                // Each specifier may name the same long text.
+                budget.spend(given.size_bytes() as u64 / WIDTH_BYTES_PER_UNIT)?;
                 let width = cast(given, &given.natural_type(), &DataType::Int4, true, context)?
                     .as_i64()
                     .unwrap_or(0);

@@ -87,7 +87,7 @@ pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
             line = line.set("xact_start", moment(open.began));
         }
         if session.awaits_lock {
-            line = line.text("wait_event_type", "Lock");
+            line = line.text("wait_event_type", "Lock").text("wait_event", session.wait_event());
         } else if session.state != "active" {
             line = line.text("wait_event_type", "Client").text("wait_event", "ClientRead");
         }

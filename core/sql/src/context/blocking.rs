@@ -45,14 +45,24 @@ async fn builds_of(
 }
 
 impl SessionView {
-    /// Whether it waits for an advisory lock of another session.
+    /// Whether it waits for an advisory lock that another session holds, or has asked for earlier.
     fn awaits(&self, other: &Self) -> bool {
-        let wanted = self.advisory.last().filter(|(.., is_granted)| !is_granted);
-        wanted.is_some_and(|(key, mode, _)| {
-            other.advisory.iter().any(|(held_key, held, is_granted)| {
-                *is_granted && held_key == key && !held.is_compatible(*mode)
-            })
+        let Some((key, mode, false)) = self.advisory.last() else { return false };
+        // A holder of the key passes the queue.
+        let is_holder = self.advisory.iter().any(|(held, _, is_granted)| *is_granted && held == key);
+        let is_behind = !is_holder && other.query_start < self.query_start;
+        other.advisory.iter().any(|(other_key, other_mode, is_granted)| {
+            (*is_granted || is_behind) && other_key == key && !other_mode.is_compatible(*mode)
         })
+    }
+
+    /// Returns PostgreSQL's name for the kind of lock that it waits for.
+    pub fn wait_event(&self) -> &'static str {
+        match &self.open {
+            _ if matches!(self.advisory.last(), Some((.., false))) => "advisory",
+            Some(open) if open.awaited_table.is_some() => "relation",
+            _ => "transactionid",
+        }
     }
 }
 

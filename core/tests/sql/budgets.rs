@@ -449,6 +449,12 @@ fn a_call_with_a_small_result_cannot_take_the_product_of_its_arguments() {
     for call in [
         r"regexp_replace(repeat('a', 9000), 'a', repeat('\1', 5000), 'g')",
         "format(repeat('%2$*1$s', 500), repeat('0', 400000), '')",
+        "array_position(array_fill('[1]'::jsonb, '{4000}'), to_jsonb(array_fill(1, '{20000}')))",
+        "to_jsonb(array_fill(1, '{20000}')) = any (array_fill('[1]'::jsonb, '{4000}'))",
+        "to_jsonb(array_fill(1, '{2000}')) @> to_jsonb(repeat('9', 100000)::numeric)",
+        "jsonb_path_exists(to_jsonb(array_fill(1, '{8000}')), ('$[*]' || repeat('.abs()', 2000))::jsonpath)",
+        "jsonb_path_match(jsonb_build_array(repeat('x', 1000000), array_fill('y'::text, '{2000}')), '$[0] == $[1][*]')",
+        "(repeat('[', 120) || repeat('1,', 200000) || '1' || repeat(']', 120))::json #>> array_fill('-1'::text, '{120}')",
     ] {
         assert_fails(&mut world, &client, &format!("select {call}"), "54001");
     }

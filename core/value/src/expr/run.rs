@@ -15,6 +15,7 @@ use super::tree::{CompareOp, Expr};
 use crate::datum::{Array, Datum};
 use crate::functions::{self, FunctionId};
 use crate::types::DataType;
+use crate::types::bounds::WorkBudget;
 use crate::types::case::lower_case;
 use crate::types::padding::ignores_padding;
 use crate::types::record::compare;
@@ -258,7 +259,12 @@ impl<'a> Evaluation<'a> {
         if let Datum::Array(array) = &*array {
             self.step(array.items.len());
         }
-        any_all(&array, all, |item| Ok(compare(op, &left, item)))
+        // For some types, each comparison reads the whole left operand.
+        let budget = WorkBudget::begin_reading(array.size_bytes());
+        any_all(&array, all, |item| {
+            budget.check(0)?;
+            Ok(compare(op, &left, item))
+        })
     }
 
     #[inline(never)]

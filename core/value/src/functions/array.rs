@@ -1,5 +1,7 @@
 //! Array functions and operators.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
@@ -9,7 +11,7 @@ use super::series::column;
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
-use crate::types::bounds::{ArrayBuilder, check_array, check_size};
+use crate::types::bounds::{ArrayBuilder, WorkBudget, check_array, check_size};
 use crate::types::dimensions::{WRONG_COUNT, bounded_array, element_count, wrong_subscript};
 
 /// Number of comparisons between two elements for one unit of work.
@@ -87,7 +89,7 @@ functions!(
 
     #[sql(3277 array_position(ANYARRAY, ANYELEMENT) -> INT4, Immutable, lax)]
     fn position(array: &Datum, value: &Datum) -> Outcome {
-        Ok(subscripts_of(array, value)?.next().map_or(Datum::Null, Datum::Int4))
+        Ok(subscripts_of(array, value)?.next().transpose()?.map_or(Datum::Null, Datum::Int4))
     }
 
     #[sql(3167 array_remove(ANYARRAY, ANYELEMENT) -> ANYARRAY, Immutable, lax)]
@@ -99,7 +101,13 @@ functions!(
         if !array.lengths.is_empty() {
             return Err(SqlError::unsupported("removing elements from multidimensional arrays"));
         }
-        let kept = array.items.iter().filter(|item| *item != value).cloned().collect();
+        let budget = WorkBudget::begin_reading(array.item_bytes());
+        let mut kept = Vec::new();
+        for item in &array.items {
+            if !is_equal(item, value, &budget)? {
+                kept.push(item.clone());
+            }
+        }
         bounded_array(array.element.clone(), kept, &[], &array.lows)
     }
 
@@ -154,8 +162,7 @@ functions!(
     /// Whether every element of `part` is in `whole`. The result is false if `part` contains a null.
     #[sql(2748 arraycontains(ANYARRAY, ANYARRAY) -> BOOL as "@>", Immutable)]
     fn contains(whole: &Array, part: &Array) -> Outcome {
-        let finder = Finder::new(whole, part.items.len());
-        Ok(Datum::Bool(part.items.iter().all(|item| finder.has(item))))
+        Ok(Datum::Bool(!any_search(whole, part, false)?))
     }
 
     #[sql(2749 arraycontained(ANYARRAY, ANYARRAY) -> BOOL as "<@", Immutable)]
@@ -165,8 +172,7 @@ functions!(
 
     #[sql(2747 arrayoverlap(ANYARRAY, ANYARRAY) -> BOOL as "&&", Immutable)]
     fn overlaps(left: &Array, right: &Array) -> Outcome {
-        let finder = Finder::new(left, right.items.len());
-        Ok(Datum::Bool(right.items.iter().any(|item| finder.has(item))))
+        any_search(left, right, true).map(Datum::Bool)
     }
 
     #[sql(747 array_dims(ANYARRAY) -> TEXT, Immutable)]
@@ -186,7 +192,8 @@ functions!(
         }
         let start = start.get::<i64>()?;
         Ok(subscripts_of(array, value)?
-            .find(|at| start <= i64::from(*at))
+            .find(|found| !found.as_ref().is_ok_and(|at| i64::from(*at) < start))
+            .transpose()?
             .map_or(Datum::Null, Datum::Int4))
     }
 
@@ -195,16 +202,17 @@ functions!(
         if array.is_null() {
             return Ok(Datum::Null);
         }
-        let found = subscripts_of(array, value)?.map(Datum::Int4);
-        Ok(Datum::array(DataType::Int4, found.collect()))
+        let found = subscripts_of(array, value)?.map(|found| found.map(Datum::Int4));
+        Ok(Datum::array(DataType::Int4, found.collect::<Result<_, SqlError>>()?))
     }
 
     #[sql(3168 array_replace(ANYARRAY, ANYELEMENT, ANYELEMENT) -> ANYARRAY, Immutable, lax)]
     fn replace(array: Option<&Array>, old: &Datum, new: &Datum) -> Outcome {
         let Some(array) = array else { return Ok(Datum::Null) };
         let mut items = ArrayBuilder::default();
+        let budget = WorkBudget::begin_reading(array.item_bytes());
         for item in &array.items {
-            items.push(if item == old { new } else { item }.clone())?;
+            items.push(if is_equal(item, old, &budget)? { new } else { item }.clone())?;
         }
         Ok(array.with_items(array.element.clone(), items.into_items()))
     }
@@ -312,8 +320,16 @@ fn joined(element: DataType, parts: &[&[Datum]], shape: &[usize], lows: &[i32]) 
     bounded_array(element, parts.concat(), shape, lows)
 }
 
+/// Whether an element equals a value. For types such as `jsonb`, each comparison reads the whole value.
+fn is_equal(item: &Datum, value: &Datum, budget: &WorkBudget) -> Result<bool, SqlError> {
+    budget.check(0).map(|()| item == value)
+}
+
 /// Returns the subscripts of the elements that equal a value.
-fn subscripts_of(array: &Datum, value: &Datum) -> Result<impl Iterator<Item = i32>, SqlError> {
+fn subscripts_of(
+    array: &Datum,
+    value: &Datum,
+) -> Result<impl Iterator<Item = Result<i32, SqlError>>, SqlError> {
     let low = match array.lower_bounds() {
         [] => 1,
         [low] => *low,
@@ -321,10 +337,10 @@ fn subscripts_of(array: &Datum, value: &Datum) -> Result<impl Iterator<Item = i3
             return Err(SqlError::unsupported("searching for elements in multidimensional arrays"));
         }
     };
-    Ok(items(array)
-        .iter()
-        .zip(low..i32::MAX)
-        .filter_map(move |(item, at)| (item == value).then_some(at)))
+    let budget = WorkBudget::begin_reading(array.size_bytes());
+    Ok(items(array).iter().zip(low..i32::MAX).filter_map(move |(item, at)| {
+        is_equal(item, value, &budget).map(|is_found| is_found.then_some(at)).transpose()
+    }))
 }
 
 /// Returns the lengths or the lower bounds for `array_fill`.
@@ -344,37 +360,74 @@ fn dimension_list(list: &Datum) -> Result<Vec<i32>, SqlError> {
         .collect()
 }
 
+/// Searches an array for each element of `wanted`. Returns whether one search has the result `outcome`.
+fn any_search(array: &Array, wanted: &Array, outcome: bool) -> Result<bool, SqlError> {
+    let finder = Finder::new(array, wanted);
+    for item in &wanted.items {
+        if finder.has(item)? == outcome {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Searches for elements in an array. Nulls are never found.
 struct Finder<'a> {
     items: &'a [Datum],
-    /// The elements in ascending order, if there are many searches.
-    sorted: Option<Vec<&'a Datum>>,
+    /// The elements in the order of their hashes, if there are many searches.
+    /// A sort by value could read one long element again for each other element.
+    sorted: Option<Vec<(u64, &'a Datum)>>,
+    budget: WorkBudget,
 }
 
 impl<'a> Finder<'a> {
-    /// Prepares for a number of searches. It sorts the elements only if that costs less than one scan for each search.
-    fn new(array: &'a Array, searches: usize) -> Self {
+    /// Prepares to search for the elements of `wanted`. It sorts the elements only if that costs less than one scan for each search.
+    fn new(array: &'a Array, wanted: &Array) -> Self {
         let items = array.items.as_slice();
+        let searches = wanted.items.len();
         let levels = items.len().checked_ilog2().unwrap_or(0) as usize + 1;
         if searches <= levels {
             work::charge((items.len() * searches / COMPARISONS_PER_UNIT) as u64);
-            return Self { items, sorted: None };
+            let budget = WorkBudget::begin_reading(array.item_bytes());
+            return Self { items, sorted: None, budget };
         }
         // Sorting and searching compare each element about as often as the number of elements has binary
         // digits.
         work::charge(((items.len() + searches) * levels / COMPARISONS_PER_UNIT) as u64);
-        let mut sorted: Vec<&Datum> = items.iter().collect();
-        sorted.sort_unstable();
-        Self { items, sorted: Some(sorted) }
+        let mut sorted = Vec::from_iter(items.iter().map(|item| (hash_of(item), item)));
+        sorted.sort_unstable_by_key(|entry| entry.0);
+        let budget = WorkBudget::begin_reading(array.item_bytes() + wanted.item_bytes());
+        Self { items, sorted: Some(sorted), budget }
     }
 
-    fn has(&self, item: &Datum) -> bool {
-        let found = match &self.sorted {
-            Some(sorted) => sorted.binary_search(&item).is_ok(),
-            None => self.items.contains(item),
-        };
-        found && !item.is_null()
+    fn has(&self, value: &Datum) -> Result<bool, SqlError> {
+        if value.is_null() {
+            return Ok(false);
+        }
+        let Some(sorted) = &self.sorted else { return self.is_among(value, self.items.iter()) };
+        let hash = hash_of(value);
+        let rest = &sorted[sorted.partition_point(|entry| entry.0 < hash)..];
+        self.is_among(value, rest.iter().take_while(|entry| entry.0 == hash).map(|entry| entry.1))
     }
+
+    fn is_among(
+        &self,
+        value: &Datum,
+        items: impl Iterator<Item = &'a Datum>,
+    ) -> Result<bool, SqlError> {
+        for item in items {
+            if is_equal(item, value, &self.budget)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn hash_of(value: &Datum) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// The elements, for a function that accepts only one dimension.

@@ -198,6 +198,7 @@ functions!(
     fn insert(whole: &str, steps: &Array, new: &str, after: bool) -> Outcome {
         let path: Vec<_> =
             steps.items.iter().map(|step| step.as_str().unwrap_or_default()).collect();
+        json::check_path(whole, path.iter().copied())?;
         let value = match (path.split_last(), follow(whole, &path)) {
             (Some((_, outer)), Some(_))
                 if follow(whole, outer).map(kind) == Some(JsonKind::Object) =>
@@ -253,6 +254,7 @@ fn follow_path<'a>(whole: &'a str, steps: &[Datum]) -> Result<Option<&'a str>, S
     // The operators pass an array, and the functions a list of arguments.
     let steps: Option<Vec<&str>> =
         steps.iter().flat_map(Datum::listed).map(Datum::as_str).collect();
+    json::check_path(whole, steps.iter().flatten().copied())?;
     Ok(steps.and_then(|steps| json::follow(whole, &steps)))
 }
 

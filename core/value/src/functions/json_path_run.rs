@@ -88,6 +88,11 @@ impl<'a> PathRun<'a> {
         Ok(())
     }
 
+    /// Charges the work for a comparison, which decodes both items again.
+    fn spend_on_pair(&self, left: &str, right: &str) -> Result<(), SqlError> {
+        self.budget.spend(((left.len() + right.len()) / BYTES_PER_UNIT) as u64)
+    }
+
     fn items(&self, expr: &PathExpr, here: Here<'_>) -> Result<Vec<String>, SqlError> {
         let mut out = Vec::new();
         self.collect(expr, here, &mut out).map(|()| out)
@@ -134,7 +139,7 @@ impl<'a> PathRun<'a> {
                     here,
                     &format!("right operand of jsonpath operator {op}"),
                 )?;
-                out.push(arithmetic(*op, &left, &right)?.to_string());
+                self.push(out, &arithmetic(*op, &left, &right)?.to_string())?;
             }
             PathExpr::Sign(negative, operand) => {
                 // A sign applies to each item of its operand.
@@ -147,7 +152,7 @@ impl<'a> PathRun<'a> {
                         return fail(NOT_A_NUMBER, message);
                     };
                     let number = if *negative { number.negate() } else { number };
-                    out.push(number.to_string());
+                    self.push(out, &number.to_string())?;
                 }
             }
             // A condition yields a JSON Boolean, or null if it is unknown.
@@ -251,10 +256,12 @@ impl<'a> PathRun<'a> {
                 let mut members = parts(item).into_iter().flatten();
                 match members.find(|(key, _)| key.is_some_and(|key| key.is(name))) {
                     Some((_, value)) => self.push(out, value),
-                    None if strict => fail(
-                        MEMBER_NOT_FOUND,
-                        format!("JSON object does not contain key \"{name}\""),
-                    ),
+                    None if strict => {
+                        // The caller may ignore the error and continue with the next item.
+                        self.budget.spend((name.len() / BYTES_PER_UNIT) as u64)?;
+                        let message = format!("JSON object does not contain key \"{name}\"");
+                        fail(MEMBER_NOT_FOUND, message)
+                    }
                     None => Ok(()),
                 }
             }
@@ -357,6 +364,8 @@ impl<'a> PathRun<'a> {
         level: usize,
         out: &mut Vec<String>,
     ) -> Result<(), SqlError> {
+        // Each level reads the text of the deeper levels again.
+        self.budget.check(0)?;
         let values = parts(item);
         // `last` stands for the parts that contain no others.
         let is_last = from == usize::MAX && to == usize::MAX && level > 0 && values.is_none();
@@ -392,8 +401,7 @@ impl<'a> PathRun<'a> {
         // `type` and `size` accept items that are not numbers. In lax mode, the size of a scalar or an object is 1.
         if name == "type" {
             let name = time_of(item).map_or_else(|| kind.name().to_owned(), |(_, ty)| ty.name());
-            out.push(format!("\"{name}\""));
-            return Ok(());
+            return self.push(out, &format!("\"{name}\""));
         }
         if name == "size" {
             let count = match parts(item).filter(|_| kind == JsonKind::Array) {
@@ -404,8 +412,7 @@ impl<'a> PathRun<'a> {
                 }
                 None => 1,
             };
-            out.push(count.to_string());
-            return Ok(());
+            return self.push(out, &count.to_string());
         }
 
         // The other methods need a number. `double` also converts a string.
@@ -435,8 +442,7 @@ impl<'a> PathRun<'a> {
             }
             _ => number, // `double`
         };
-        out.push(number.to_string());
-        Ok(())
+        self.push(out, &number.to_string())
     }
 
     /// Returns the value of a condition. `None` means that it is unknown.
@@ -470,13 +476,18 @@ impl<'a> PathRun<'a> {
                 // Compare each item on the left with each item on the right.
                 let Some(right) = caught(self.operand(&sides[1], here))? else { return Ok(None) };
                 self.any(&sides[0], here, |left| {
-                    right.iter().map(|right| compare(*op, left, right, self.session)).collect()
+                    let holds = |right: &String| {
+                        self.spend_on_pair(left, right)?;
+                        compare(*op, left, right, self.session)
+                    };
+                    right.iter().map(holds).collect()
                 })?
             }
             PathExpr::StartsWith(sides) => {
                 let Some(start) = caught(self.items(&sides[1], here))? else { return Ok(None) };
                 self.any(&sides[0], here, |text| {
                     let begins = |start: &String| {
+                        self.spend_on_pair(text, start)?;
                         Ok(string(text)?
                             .zip(string(start)?)
                             .map(|(text, start)| text.starts_with(&start)))

@@ -85,7 +85,8 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
         _ if limit::NESTING_MAX < path.len() => Err(too_many_dimensions()),
         _ => {
             // The remaining paths are subscripts of `jsonb`.
-            let text = with_member(1, old.as_str(), path, new.as_str().unwrap_or("null"))?;
+            let budget = WorkBudget::begin_reading(2 * old.size_bytes());
+            let text = with_member(1, old.as_str(), path, new.as_str().unwrap_or("null"), &budget)?;
             Ok(Datum::Json(canonical(&text)?.into()))
         }
     }
@@ -110,8 +111,11 @@ fn with_member(
     old: Option<&str>,
     path: &[Datum],
     new: &str,
+    budget: &WorkBudget,
 ) -> Result<String, SqlError> {
     let Some((step, rest)) = path.split_first() else { return Ok(new.to_owned()) };
+    // Each level reads the text of the deeper levels again.
+    budget.check(0)?;
     let (old, key) = match step.as_i64() {
         Some(at) => (old.unwrap_or("[]"), at.to_string()),
         None => (old.unwrap_or("{}"), step.as_str().unwrap_or_default().to_owned()),
@@ -132,6 +136,7 @@ fn with_member(
         .filter(|_| old.starts_with('['))
         .map_or(0, |at| (i64::from(at) - count).max(0) as usize);
     check_size(5 * gap)?;
-    let value = "null,".repeat(gap) + &with_member(level + 1, follow(old, &[&key]), rest, new)?;
+    let member = with_member(level + 1, follow(old, &[&key]), rest, new, budget)?;
+    let value = "null,".repeat(gap) + &member;
     Change::Set { value: &value, create: true }.apply(old, &[Some(&key)])
 }

@@ -9,6 +9,9 @@ use crate::datum::Datum;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::{limit, work};
 
+/// Bytes of the arguments for which [`WorkBudget::begin_reading`] allows one more unit.
+const ARGUMENT_BYTES_PER_UNIT: usize = 8;
+
 /// Returns an error if a value would be longer than a row may be. Call it before the value is built.
 ///
 /// # Errors
@@ -35,6 +38,12 @@ impl WorkBudget {
         Self { end: work::total().saturating_add(limit::CALL_UNITS_MAX) }
     }
 
+    /// Starts the work budget of a call that may also read arguments of this size a few times.
+    #[inline]
+    pub fn begin_reading(bytes: usize) -> Self {
+        Self { end: Self::begin().end.saturating_add((bytes / ARGUMENT_BYTES_PER_UNIT) as u64) }
+    }
+
     /// Charges units of work to the call.
     ///
     /// # Errors
@@ -51,6 +60,7 @@ impl WorkBudget {
     /// # Errors
     ///
     /// 54001 if the call would pass [`limit::CALL_UNITS_MAX`].
+    #[inline]
     pub fn check(&self, units: u64) -> Result<(), SqlError> {
         if work::total().saturating_add(units) <= self.end {
             return Ok(());

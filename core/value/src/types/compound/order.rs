@@ -145,7 +145,7 @@ enum NodeRank {
 fn query_rank(value: &Compound) -> Option<(usize, usize, NodeRank)> {
     let query = tsquery::parse(value.text(), None).ok()??;
     let nodes = query.nodes();
-    work::charge(nodes.len() as u64);
+    work::charge((nodes.len() + value.text().len() / 16) as u64);
     let sizes = nodes
         .iter()
         .map(|node| if let TextQuery::Word(word, ..) = node { word.len() + 1 } else { 0 });

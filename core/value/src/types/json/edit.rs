@@ -1,8 +1,11 @@
 //! Access to a JSON text by path, and modified copies of it. Each function reads the text once.
 
 use super::scan::{Fault, JsonKind, JsonLiteral, JsonScanner, charge, quote};
-use crate::types::bounds::check_size;
+use crate::types::bounds::{WorkBudget, check_size};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+
+/// Bytes of an array whose elements are counted for one unit of work.
+const COUNTED_BYTES_PER_UNIT: usize = 16;
 
 /// Returns the text of the value at a path, or `None` if there is none. In an array, a step of the path is an
 /// index, in an object a key.
@@ -10,6 +13,18 @@ pub fn follow<'a>(text: &'a str, path: &[&str]) -> Option<&'a str> {
     charge(text);
     // The text was checked when the value was created, so there are no errors here.
     descend(&mut JsonScanner::new(text), path).ok().flatten()
+}
+
+/// Checks the work for the negative indexes of a path. Each of them reads its array in advance to count the
+/// elements.
+///
+/// # Errors
+///
+/// 54001 if the path has too many negative indexes for a text of this length.
+pub fn check_path<'a>(text: &str, steps: impl Iterator<Item = &'a str>) -> Result<(), SqlError> {
+    let negative = steps.filter(|step| step.parse::<i64>().is_ok_and(|index| index < 0)).count();
+    let units = negative.saturating_mul(text.len()) / COUNTED_BYTES_PER_UNIT;
+    WorkBudget::begin_reading(text.len()).check(units as u64)
 }
 
 fn descend<'a>(scanner: &mut JsonScanner<'a>, path: &[&str]) -> Result<Option<&'a str>, Fault> {
@@ -78,12 +93,13 @@ impl Change<'_> {
     /// # Errors
     ///
     /// 22P02 if a step into an array is not a number, 22004 if a step is null, 54000 if the result is too
-    /// large.
+    /// large, 54001 as for [`check_path`].
     pub fn apply(&self, text: &str, path: &[Option<&str>]) -> Result<String, SqlError> {
         let creates = matches!(self, Self::Set { create: true, .. });
         if !creates && matches!(text, "[]" | "{}") {
             return Ok(text.to_owned());
         }
+        check_path(text, path.iter().flatten().copied())?;
         charge(text);
         let mut out = String::with_capacity(text.len());
         self.write(&mut out, &mut JsonScanner::new(text), path, 0)?;

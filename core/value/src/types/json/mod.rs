@@ -22,6 +22,6 @@ mod tests;
 pub use canon::{canonical, hash};
 pub(crate) use canon::{string_len, without_zeros};
 pub(crate) use diagnosis::escape_error;
-pub use edit::{Change, Entries, follow, pretty, without_nulls};
+pub use edit::{Change, Entries, check_path, follow, pretty, without_nulls};
 pub use scan::{JsonKind, JsonLiteral, OwnedParts, Parts, check, kind, parts, quote, scalar_text};
 pub use tree::{Json, compare, parse};

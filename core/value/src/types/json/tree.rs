@@ -12,6 +12,8 @@ use shardforge_base::error::SqlError;
 
 /// Number of pairs of scalars that are compared for one unit of work.
 const PAIRS_PER_UNIT: usize = 4;
+/// Digits of a number that are parsed for one unit of work.
+const DIGITS_PER_UNIT: usize = 64;
 /// Elements and members of a tree. Each takes 32 or 56 bytes.
 const ENTRIES_MAX: usize = 2 << 20;
 /// The entries of a longer text are counted before its tree is built.
@@ -210,9 +212,20 @@ impl Json<'_> {
             }
             (Self::Array(mine), Self::Array(theirs)) => contains_all(mine, theirs, budget),
             // `[1, 2] @> 1` is true. This does not apply to nested values.
-            (Self::Array(mine), scalar) if !scalar.is_container() => Ok(mine.contains(scalar)),
-            _ => Ok(self == other),
+            (Self::Array(mine), scalar) if !scalar.is_container() => {
+                budget.spend((mine.len() * scalar.parse_units()) as u64)?;
+                Ok(mine.contains(scalar))
+            }
+            _ => {
+                budget.spend((self.parse_units() + other.parse_units()) as u64)?;
+                Ok(self == other)
+            }
         }
+    }
+
+    /// Returns the work for a long number. Each comparison parses it again.
+    fn parse_units(&self) -> usize {
+        if let Self::Number(digits) = self { digits.len() / DIGITS_PER_UNIT } else { 0 }
     }
 
     fn contains_inner(&self, other: &Self, budget: &WorkBudget) -> Result<bool, SqlError> {
@@ -247,6 +260,8 @@ fn contains_all(
     let (containers, mut scalars): (Vec<&Json<'_>>, Vec<&Json<'_>>) =
         theirs.iter().partition(|item| item.is_container());
     // One pass over `mine` finds all scalars, with a binary search for each element.
+    let longest = mine.iter().chain(theirs).map(Json::parse_units).max().unwrap_or(0);
+    budget.spend(((mine.len() + theirs.len()) * longest) as u64)?;
     scalars.sort_unstable();
     scalars.dedup();
     let steps =

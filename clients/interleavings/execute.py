@@ -13,7 +13,9 @@ HANG_TIMEOUT = 5.0
 # Seconds for which the views must show an unexpected wait. A server may release locks shortly
 # after its answer, and ShardForge does not show the blockers of each kind of wait.
 CONFIRMATION = 0.1
-# The same for a step with a deadlock in PostgreSQL. The views may omit a part of the cycle.
+# Seconds in which the locks of an ended transaction are released at other nodes: decision 1350.
+RELEASE_TIME = 0.02
+# The confirmation for a step with a deadlock in PostgreSQL. The views may omit a part of the cycle.
 DEADLOCK_DETECTION = 1.0
 # Seconds between two looks at the views. The pause doubles from the first value to the second.
 POLL_MIN, POLL_MAX = 0.001, 0.016
@@ -58,6 +60,8 @@ class Server:
             queue = remaining or final_reads
             step = next(step for step in queue if step.session not in running)
             queue.remove(step)
+            if len(self.monitors) > 1 and re.search("nowait|skip locked", step.sql):
+                time.sleep(RELEASE_TIME)
             self.sessions[step.session].send(step.sql)
             running[step.session] = step.sql
             wanted = expected[number].outcomes if expected else None

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass, replace
+from itertools import combinations
 
 from cases import DISCONNECTED, HANGS, WAITS, Case, Event, Step, has_deadlock, sqlstate
 from execute import CONFIRMATION, SETUP_STEP
@@ -156,17 +157,20 @@ def waiting_key_share(mismatch, _postgres):
 
 
 def order_within_with(mismatch, _postgres):
-    """A statement writes one table in its main part and in WITH, or in a trigger of that.
+    """A statement has changed rows in WITH and in its main part, in tables that are connected.
 
-    PostgreSQL's manual calls the order of these writes unpredictable.
+    PostgreSQL's manual calls the order of these writes unpredictable. It shows in the outcome of the
+    statement if the change in WITH has several rows, and later only if both parts write one table.
     """
     target = r"(?:insert into|update|delete from) (t\d)"
-    pattern = rf"^with changed as \({target}.* returning id, v\) {target}"
-    targets = re.search(pattern, mismatch.statement())
-    if not targets or "waits" in mismatch.symptom():
-        return False
-    trigger = rf"function on_{targets[1]}\(\).* update {targets[2]} "
-    return targets[1] == targets[2] or bool(re.search(trigger, str(mismatch.case)))
+    pattern = rf"^with changed as \({target}(.*) returning id, v\) {target}"
+    parts = re.search(pattern, mismatch.statement())
+    if parts:
+        connection = rf"(function on_|table ){parts[1]}.* (update|references) {parts[3]} "
+        is_connected = parts[1] == parts[3] or re.search(connection, str(mismatch.case))
+        return bool(is_connected) and ("waits" not in mismatch.symptom() or "), (" in parts[2])
+    earlier = filter(None, (re.search(pattern, code) for code in mismatch.code()))
+    return any(parts[1] == parts[3] and "on conflict" in parts[2] for parts in earlier)
 
 
 def rewrite_of_referenced_table(mismatch, _postgres):
@@ -247,11 +251,36 @@ def early_reference(mismatch, _postgres):
 
 def second_index_build(mismatch, _postgres):
     """Only the tested server waits in CREATE INDEX, and another session has run that on its table."""
-    target = r"create (?:unique )?index on (t\d)"
-    table = re.search(target, mismatch.statement())
-    others = [event.step.sql for event in mismatch.expected if event.step.session != mismatch.session()]
-    is_second = bool(table) and table[1] in re.findall(target, " ".join(others))
-    return is_second and mismatch.symptom()[1] == "waits"
+    sessions = [event.step.session for event in mismatch.expected]
+    tables = {name: set() for name in sessions}
+    for name, code in zip(sessions, mismatch.code()):
+        tables[name].update(re.findall(r"create (?:unique )?index on (t\d)", code))
+    is_second = any(tables[one] & tables[other] for one, other in combinations(tables, 2))
+    return is_second and mismatch.symptom()[1] in ("waits", "40P01")
+
+
+def detach_of_referenced_partition(mismatch, _postgres):
+    """Only PostgreSQL waits, and a partition of a referenced table is detached.
+
+    It then drops a foreign key of the referring table to that partition. ShardForge has no such key.
+    """
+    referenced = set(re.findall(r"references (\w+)", str(mismatch.case)))
+    detached = re.findall(r"alter table (\w+) detach", " ".join(mismatch.code()))
+    return mismatch.symptom()[0] == "waits" and not referenced.isdisjoint(detached)
+
+
+def defect_of_postgresql(mismatch, _postgres):
+    """PostgreSQL inserts a row of NULLs, leaves a dangling reference, or waits for an undone write."""
+    wanted, found = mismatch.symptom()
+    step = mismatch.expected[-1].step.sql
+    inserts_nulls = wanted == "23502" and "not matched by source" in mismatch.statement()
+    skips_cascade = "then return null" in str(mismatch.case) and "cascade" in str(mismatch.case)
+    has_subtransaction = any("exception when" in code for code in mismatch.code())
+    return (
+        (inserts_nulls and step == "commit")
+        or (skips_cascade and (wanted, found) == ("succeeds", "40001") and step == "commit")
+        or (has_subtransaction and wanted == "waits" and step.startswith("rollback to"))
+    )
 
 
 def plan_or_row_order(mismatch, postgres):
@@ -291,7 +320,9 @@ RULES = (
     lock_of_online_build,
     early_reference,
     second_index_build,
+    detach_of_referenced_partition,
     needless_refusal,
+    defect_of_postgresql,
     plan_or_row_order,
     futile_wait,
     later_row_first,

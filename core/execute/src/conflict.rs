@@ -246,9 +246,20 @@ impl<'a> Upsert<'a> {
 
         // Each round locks and writes the rows up to the first one that must wait.
         let mut waits = 0;
+        let mut goes_singly = !self.exclusions.is_empty();
+        let is_fixed = self.run.context.open.isolation == Isolation::RepeatableRead;
         while !proposals.is_empty() {
-            let count = if self.exclusions.is_empty() { proposals.len() } else { 1 };
-            let mut lookups = self.look_up(&proposals.make_contiguous()[..count]).await?;
+            let count = if goes_singly { 1 } else { proposals.len() };
+            let mut lookups = match self.look_up(&proposals.make_contiguous()[..count]).await {
+                // The row that fails may be a later one.
+                Err(error)
+                    if error.state == sqlstate::SERIALIZATION_FAILURE && 1 < count && is_fixed =>
+                {
+                    goes_singly = true;
+                    continue;
+                }
+                lookups => lookups?,
+            };
             let mut is_skipped = false;
             if let Some(lookup) = lookups
                 .first_mut()

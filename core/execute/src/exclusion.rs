@@ -18,8 +18,8 @@ use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::claim::ClaimGroup;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::Isolation;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanBatch, ScanRequest};
+use shardforge_kv::txn::types::{Isolation, LockWait};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::index::overlap_function;
 use shardforge_sql::context::bulk_keys::shown_key;
@@ -235,9 +235,17 @@ async fn claim(
     }));
     let mut obstacle = None;
     while !groups.is_empty() {
-        for (rival, token) in
-            txn.claim(access.index_ref(index.id), &mut groups, context.facts.wait).await?
-        {
+        let is_unlocked = txn.is_unlocked();
+        let wait = if is_unlocked { LockWait::No } else { context.facts.wait };
+        let rivals = match txn.claim(access.index_ref(index.id), &mut groups, wait).await {
+            // The duplicate key of an earlier row comes before this wait.
+            Err(TxnError::LockTimeout) if is_unlocked => {
+                txn.check_buffered_inserts().await.map_err(|error| context.write_error(error))?;
+                continue;
+            }
+            rivals => rivals?,
+        };
+        for (rival, token) in rivals {
             let Some(other) = values(access, index, &rival)? else { continue };
             for (key, values) in by_group.get(&other[..width]).into_iter().flatten() {
                 if obstacle.is_some() {

@@ -94,6 +94,15 @@ pub(crate) fn locks(
     // The views above the target precede it.
     let views = named.iter().copied().take_while(|oid| target.is_some() && is_view(oid));
     views.clone().for_each(|oid| raise(&mut modes, oid, TableLockMode::RowExclusive));
+    // FOR UPDATE through a view locks the view as it locks its first table, which the binder finds next.
+    let mut is_locked = false;
+    for oid in named.iter().rev() {
+        match is_view(oid) {
+            true if is_locked => raise(&mut modes, *oid, TableLockMode::RowShare),
+            true => {}
+            false => is_locked = modes.get(oid) == Some(&TableLockMode::RowShare),
+        }
+    }
     let order = views.chain(target).chain(named.iter().copied().filter(is_wanted));
     let mut seen = BTreeSet::new();
     let relations = order.chain(modes.keys().copied()).filter(|oid| seen.insert(*oid));

@@ -580,13 +580,14 @@ impl<'a> TableWriter<'a> {
         if !is_of_row || self.is_bulk {
             return error;
         }
-        let context = self.context;
-        let checked = async {
-            self.finish().await?;
-            let keys = context.open.txn.check_buffered_inserts().await;
-            keys.map_err(|failure| context.write_error(failure))
-        };
-        checked.await.err().unwrap_or(error)
+        self.check_keys().await.err().unwrap_or(error)
+    }
+
+    /// Checks the keys of the rows so far, also those that the commit would check.
+    async fn check_keys(&mut self) -> Result<(), SqlError> {
+        self.finish().await?;
+        let keys = self.context.open.txn.check_buffered_inserts().await;
+        keys.map_err(|failure| self.context.write_error(failure))
     }
 
     async fn flush(&mut self) -> Result<(), SqlError> {

@@ -7,6 +7,7 @@ use crate::security::{authorizer, policy};
 use crate::table::statistics;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::table_lock::TableLockMode;
+use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
 use shardforge_pg_catalog::EXTENSIONS;
 use shardforge_planner::catalog::address::class;
@@ -92,17 +93,34 @@ pub(crate) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             return Ok(());
         }
     }
-    let (class, object, part) = locate(&comment.target, &catalog, context)?;
-    let relation = catalog.relation_by_oid(object).cloned();
     drop(catalog);
-    for id in relation.iter().flat_map(Relation::lock_ids).filter(|id| !context.open.is_new(*id)) {
-        context
-            .open
-            .txn
-            .take_table_lock(id, TableLockMode::ShareUpdateExclusive, context.facts.wait)
-            .await?;
-    }
+    let (class, object, part) = locate_locked(&comment.target, context).await?;
     set(class, object, part, comment.text.clone().unwrap_or_default(), context).await
+}
+
+/// As [`locate`]. Locks a relation, and then looks its name up again.
+async fn locate_locked(
+    target: &CommentTarget,
+    context: &ExecContext,
+) -> Result<(u32, u32, u32), SqlError> {
+    let open = &context.open;
+    let mode = TableLockMode::ShareUpdateExclusive;
+    for _ in 0..super::lock::BINDS_MAX {
+        let catalog = open.catalog().await?;
+        let place = locate(target, &catalog, context)?;
+        let ids = catalog.relation_by_oid(place.1).into_iter().flat_map(Relation::lock_ids);
+        let needs_lock = |id: &_| !open.is_new(*id) && !open.txn.table_modes(*id).contains(mode);
+        let unlocked = Vec::from_iter(ids.filter(needs_lock));
+        if unlocked.is_empty() {
+            return Ok(place);
+        }
+        drop(catalog);
+        for id in unlocked {
+            open.txn.take_table_lock(id, mode, context.facts.wait).await?;
+        }
+        super::lock::see_dependents(context).await?;
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
 }
 
 /// Returns the system table and the number of an object.

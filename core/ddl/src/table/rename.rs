@@ -118,10 +118,14 @@ async fn move_name(
 }
 
 async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlError> {
-    let find = |catalog: &Catalog| names::table(context, catalog, &what.name).map(Some);
-    let Some(locked) = lock::bind(context, find).await? else {
-        return Err(names::undefined(&what.name));
+    let find =
+        |catalog: &Catalog| names::table(context, catalog, &what.name).map(|table| vec![table]);
+    let mode = Some(TableLockMode::AccessExclusive);
+    let mut found = match what.part {
+        RenamedPart::Whole => lock::bind_beside_events(context, mode, &find).await?,
+        _ => lock::bind_all(context, mode, &find).await?,
     };
+    let locked = found.pop().ok_or_else(|| names::undefined(&what.name))?;
     let catalog = context.open.catalog().await?;
     let old = &locked.value;
     inheritance::check_rename(old, what, &catalog)?;

@@ -128,14 +128,24 @@ impl TableWriter<'_> {
         Ok(())
     }
 
+    /// As [`Routing::lock`]. The errors of the earlier rows come before a wait.
+    async fn lock_partition(&mut self, part: &TableAccess) -> Result<bool, SqlError> {
+        if self.context.open.txn.is_closed(part.descriptor.id, TableLockMode::RowExclusive) {
+            self.check_keys().await?;
+        }
+        match &mut self.routing {
+            Some(routing) => routing.lock(part, self.context).await,
+            None => Ok(true),
+        }
+    }
+
     /// Turns to the partition that must store a row.
     pub async fn enter_destination(&mut self, row: &[Datum]) -> Result<(), SqlError> {
-        while let Some(routing) = &mut self.routing {
+        while let Some(routing) = &self.routing {
             let part = partition::destination(&routing.table, row, self.context).await?;
-            if Rc::ptr_eq(&part, &self.access)
-                || routing.tags.contains_key(&part.descriptor.oid)
-                || Box::pin(routing.lock(&part, self.context)).await?
-            {
+            let is_locked =
+                Rc::ptr_eq(&part, &self.access) || routing.tags.contains_key(&part.descriptor.oid);
+            if is_locked || Box::pin(self.lock_partition(&part)).await? {
                 self.enter(part);
                 break;
             }

@@ -188,7 +188,8 @@ impl Replica {
     ) -> Result<Option<LockAnswer>, ReplicaError> {
         let read = &body.read;
         let keys = std::slice::from_ref(key);
-        let is_written = || !has_waited && self.leader.borrow().locks.writer_of(key).is_some();
+        let writer = || self.leader.borrow().locks.writer_of(key);
+        let is_written = || !has_waited && writer().is_some_and(|writer| writer != read.txn.id);
         if body.target == LockTarget::Key || body.target == LockTarget::Vacancy && is_written() {
             return Ok(None);
         }

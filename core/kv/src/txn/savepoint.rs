@@ -45,7 +45,7 @@ pub(super) struct Savepoints {
     /// The number of requests that may have taken locks.
     lock_requests: u64,
     last_locks: LastLocks,
-    /// Locks that have got a stronger mode since the first savepoint, or were lost with their leader and taken again.
+    /// Locks that have got a stronger mode or a write since the first savepoint, or were lost with their leader and taken again.
     replaced: Vec<(Key, Locked)>,
 }
 
@@ -112,7 +112,9 @@ impl State {
         }
         let is_inside = !savepoints.starts.is_empty();
         let old = self.locked.insert(key.clone(), lock);
-        if let Some(old) = old.filter(|old| is_inside && old.token != lock.token) {
+        let is_changed =
+            |old: &Locked| old.token != lock.token || old.only_reads != lock.only_reads;
+        if let Some(old) = old.filter(|old| is_inside && is_changed(old)) {
             savepoints.replaced.push((key, old));
         }
         Ok(())
@@ -204,6 +206,7 @@ impl Transaction {
     /// Releases the locks since a savepoint, so that transactions that wait for them continue. If a shard does not
     /// answer, its locks stay until the transaction ends.
     pub async fn release_locks(&self, savepoint: usize) {
+        let mut unwritten = Vec::new();
         let requests: Vec<(ShardId, LockToken)> = {
             let State { savepoints, locked, lock_shards, locked_tables, .. } =
                 &mut *self.state.borrow_mut();
@@ -221,7 +224,13 @@ impl Transaction {
             // The tokens of a shard ascend. So a lock with a token above `last` was taken after the savepoint.
             locked_tables.truncate(start.locked_tables);
             locked_tables.definitions.take_if(|lock| last(&SYSTEM_SHARD) < lock.token);
-            locked.extend(savepoints.replaced.drain(start.replaced..).rev());
+            for (key, old) in savepoints.replaced.drain(start.replaced..).rev() {
+                // `leave_unchanged` sets this flag again, and reports it to the shard.
+                if old.only_reads {
+                    unwritten.push(key.clone());
+                }
+                locked.insert(key, Locked { only_reads: false, ..old });
+            }
             locked.retain(|_, lock| lock.token <= last(&lock.shard));
             savepoints.last_locks.clone_from(&start.last_locks);
             self.successors(&*lock_shards).iter().map(|shard| (*shard, last(shard))).collect()
@@ -230,6 +239,7 @@ impl Transaction {
             requests.into_iter().partition(|(shard, _)| *shard == SYSTEM_SHARD);
         // The waiters for a table must find its rows free.
         self.release_since(of_rows).await;
+        self.leave_unchanged(unwritten).await;
         self.release_since(of_tables).await;
     }
 

@@ -39,11 +39,13 @@ impl Lowering<'_> {
     pub(super) fn locked(
         self,
         mut input: LogicalPlan,
-        tables: Vec<RowLockTarget>,
+        mut tables: Vec<RowLockTarget>,
         conjuncts: Vec<Expr>,
         [limit, offset]: [Option<Expr>; 2],
         mut needed: Vec<bool>,
     ) -> PhysicalPlan {
+        // As in PostgreSQL, the rows of partitions are locked after those of the other tables of a join.
+        tables.sort_by_key(|target| target.table.has_parts());
         let width = needed.len();
         tables.iter().for_each(|table| needed[table.column] = true);
         let appended = Some((width, Vec::new()));

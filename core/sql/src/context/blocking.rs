@@ -49,7 +49,8 @@ impl SessionView {
     fn awaits(&self, other: &Self) -> bool {
         let Some((key, mode, false)) = self.advisory.last() else { return false };
         // A holder of the key passes the queue.
-        let is_holder = self.advisory.iter().any(|(held, _, is_granted)| *is_granted && held == key);
+        let is_holder =
+            self.advisory.iter().any(|(held, _, is_granted)| *is_granted && held == key);
         let is_behind = !is_holder && other.query_start < self.query_start;
         other.advisory.iter().any(|(other_key, other_mode, is_granted)| {
             (*is_granted || is_behind) && other_key == key && !other_mode.is_compatible(*mode)

@@ -114,20 +114,25 @@ pub struct PendingReferences {
     count: usize,
 }
 
-/// The number of added and of removed values of each foreign key at a savepoint.
+/// The number of added and of removed values of each foreign key at a savepoint, and the indexes with new entries.
 #[derive(Debug)]
-pub struct ReferencesMark([BTreeMap<ForeignKeyId, usize>; 2]);
+pub struct ReferencesMark([BTreeMap<ForeignKeyId, usize>; 2], BTreeSet<u32>);
 
 impl PendingReferences {
     pub fn mark(&self) -> ReferencesMark {
         let counts = |all: &BTreeMap<ForeignKeyId, KeyValues>| {
             all.iter().map(|(id, values)| (*id, values.rows.len())).collect()
         };
-        ReferencesMark([counts(&self.added), counts(&self.removed)])
+        ReferencesMark(
+            [counts(&self.added), counts(&self.removed)],
+            self.entries.keys().copied().collect(),
+        )
     }
 
-    /// Removes the checks of foreign keys that were queued after a mark.
+    /// Removes the checks that were queued after a mark.
     pub fn rewind(&mut self, mark: &ReferencesMark) {
+        // The table of another index may lose its lock. An undone entry of these indexes just passes its check.
+        self.entries.retain(|index, _| mark.1.contains(index));
         for (all, counts) in [&mut self.added, &mut self.removed].into_iter().zip(&mark.0) {
             all.retain(|id, values| counts.get(id).map(|count| values.truncate(*count)).is_some());
         }

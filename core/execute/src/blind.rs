@@ -12,6 +12,13 @@ use shardforge_value::functions::{self, Volatility};
 const BLIND_FUNCTIONS: [&str; 5] =
     ["now", "clock_timestamp", "nextval", "gen_random_uuid", "random"];
 
+/// Whether a built-in function may change something or wait. The numbers of `nextval` do not count.
+pub(crate) fn has_effect(name: &str) -> bool {
+    let mut overloads = functions::candidates(name).iter();
+    !BLIND_FUNCTIONS.contains(&name)
+        && overloads.any(|function| function.volatility == Volatility::Volatile)
+}
+
 /// Whether a new relation cannot change the meaning of a name in a plan. CREATE TABLE does not wait for the leases of the
 /// catalog, and could hide a relation in a later schema of the search path.
 pub(crate) fn has_fixed_names(facts: &PlanFacts) -> bool {
@@ -46,12 +53,14 @@ pub fn is_blind_insert(planned: &Planned) -> bool {
         && expressions.all(is_blind)
 }
 
+/// Whether a new entry of an index is checked against no other one, except for an equal key.
+pub(crate) fn is_ordinary(index: &IndexDescriptor) -> bool {
+    let options = &index.options;
+    options.method.is_none() && options.operators.is_empty() && options.deferred.is_none()
+}
+
 /// Whether a new row of a table is checked against no other row, except for equal keys.
 fn is_independent(table: &TableDescriptor) -> bool {
-    let is_ordinary = |index: &IndexDescriptor| {
-        let options = &index.options;
-        options.method.is_none() && options.operators.is_empty() && options.deferred.is_none()
-    };
     table.foreign_keys.is_empty()
         && table.parent.is_none()
         && !table.has_parts()

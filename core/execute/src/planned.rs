@@ -269,6 +269,8 @@ pub struct Planned {
     pub reads_indirectly: bool,
     /// Whether table uses need not be recorded if the transaction consists only of this statement.
     pub is_brief: bool,
+    /// Whether a second run changes nothing but the rows that it writes, so that it may begin before its timestamp arrives.
+    pub may_begin_early: bool,
     /// No new relation can change the meaning of its names.
     pub has_fixed_names: bool,
     /// No setting can change the meaning of its literals.
@@ -377,6 +379,8 @@ fn bind_and_optimize(
         calls_writers,
         searched_bytes: Cell::new(0),
         reads_indirectly: Cell::new(false),
+        has_effects: Cell::new(false),
+        draws_numbers: Cell::new(false),
         volatility,
         outputs,
     };
@@ -418,6 +422,18 @@ fn bind_and_optimize(
         }
     };
 
+    // Only a read of a table can make a statement run again, apart from a schema change.
+    let may_begin_early = is_simple
+        && names.volatility.get() <= Some('i')
+        && !names.reads_indirectly.get()
+        && !names.has_effects.get()
+        && (!names.draws_numbers.get()
+            || tables.len() == 1 && matches!(plan.root, PlanRoot::Insert(_)))
+        && plan.root.target().is_none_or(|table| {
+            table.triggers.is_empty()
+                && !table.has_parts()
+                && table.indexes.iter().all(super::blind::is_ordinary)
+        });
     let tables = locks(&plan, &tables, &facts.catalog);
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
@@ -434,6 +450,7 @@ fn bind_and_optimize(
         tuned_for: (epoch, facts.disabled),
         calls_volatile: names.volatility.get() == Some('v'),
         may_read_target,
+        may_begin_early,
         outputs: names.outputs.take(),
         is_call,
         reads_indirectly: names.reads_indirectly.get(),
@@ -452,6 +469,9 @@ struct Recorder<'a> {
     /// The OIDs of the tables and views, once for each lookup.
     tables: RefCell<Vec<u32>>,
     reads_indirectly: Cell<bool>,
+    /// Whether it calls `nextval`, and whether it calls another built-in function with an effect.
+    draws_numbers: Cell<bool>,
+    has_effects: Cell<bool>,
     variables: VariableLookup<'a>,
     rules: &'a [TypeRules],
     resolved: Option<&'a Resolutions>,
@@ -542,6 +562,8 @@ impl Names for Recorder<'_> {
     fn note_function(&self, name: &str) {
         let reads = name.starts_with("lo_") || name.starts_with("to_reg");
         self.reads_indirectly.update(|known| known || reads);
+        self.draws_numbers.update(|known| known || name == "nextval");
+        self.has_effects.update(|known| known || super::blind::has_effect(name));
     }
 
     fn variable(&self, names: &[ast::Name]) -> Option<(usize, usize, NamePrecedence)> {

@@ -116,6 +116,7 @@ impl Session {
                 fields,
                 line,
                 memory: RefCell::default(),
+                backoff: Default::default(),
                 counters: RefCell::default(),
             });
         };

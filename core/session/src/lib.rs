@@ -27,6 +27,7 @@ mod copy;
 mod cursor;
 mod declared;
 mod describe;
+mod early;
 mod extended;
 mod fast_path;
 mod function_call;

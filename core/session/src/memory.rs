@@ -62,6 +62,7 @@ impl Prepared {
             counters: self.counters.clone(),
             line: None,
             memory: RefCell::default(),
+            backoff: Default::default(),
         })
     }
 

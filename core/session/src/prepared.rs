@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Weak;
 
 use crate::declared::SharedCursor;
+use crate::early::EarlyBackoff;
 use crate::run::describe;
 use shardforge_base::error::{ErrorCause, SqlError};
 use shardforge_execute::cursor::Cursor;
@@ -57,6 +58,7 @@ pub(crate) struct Prepared {
     pub(crate) line: Option<Rc<PreparedLine>>,
     /// Its share of the session's memory, if it has a name.
     pub(crate) memory: RefCell<Option<KeptMemory>>,
+    pub(crate) backoff: EarlyBackoff,
 }
 
 impl Prepared {
@@ -79,6 +81,7 @@ impl Prepared {
             fields,
             line: None,
             memory: RefCell::default(),
+            backoff: Default::default(),
             counters: RefCell::default(),
         }
     }

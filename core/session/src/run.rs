@@ -77,6 +77,11 @@ impl Session {
             let open =
                 self.transactions.open(&self.services, self.default_modes(), request.autocommit);
             Box::pin(self.read_ahead(request, &open)).await?;
+            if self.services.source.is_oracle_on_peer()
+                && let Some(completion) = Box::pin(self.run_early(request, &open)).await?
+            {
+                return Box::pin(self.statement_done()).await.map(|()| completion);
+            }
         }
         let open = self.open_transaction(request.autocommit).await?;
 
@@ -224,7 +229,7 @@ impl Session {
         Rc::new(context)
     }
 
-    async fn run_planned(
+    pub(crate) async fn run_planned(
         &mut self,
         request: &Request,
         planned: &Rc<Planned>,
@@ -288,6 +293,9 @@ impl Session {
     pub(crate) async fn flow_guarded(&mut self) -> Result<(), SqlError> {
         if !self.replies.is_burst() {
             return Ok(());
+        }
+        if let Some(open) = &self.transactions.open {
+            open.txn.refuse_early()?;
         }
         let inbox = Rc::clone(&self.inbox);
         let expiry = self.statement_expiry();

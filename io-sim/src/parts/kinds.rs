@@ -155,6 +155,7 @@ impl PeerMessageKind {
             | RequestBody::ClockHistory
             | RequestBody::Scrub(..) => Self::Cleanup,
             RequestBody::Topology(..) => Self::Topology,
+            RequestBody::Early(read) => Self::of_request(read),
         }
     }
 }

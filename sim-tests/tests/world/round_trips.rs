@@ -140,3 +140,62 @@ fn a_lock_beside_a_timestamp_does_not_follow_a_row_that_has_moved_before_its_sta
         session.run(world, "COMMIT");
     }
 }
+
+/// Returns the answers of statements at a third node. Another node has changed their rows just before.
+fn answers_after_other_writes() -> Vec<String> {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    let machine = world.leader_of(SYSTEM_SHARD).unwrap().machine_number();
+    let writer = Puppet::at(world, machine);
+    session.run(world, "SET default_transaction_isolation = 'read committed'");
+    let steps = [
+        ("UPDATE t SET v = 7 WHERE k = 1", "SELECT v FROM t WHERE k = 1 LIMIT 1"),
+        ("DELETE FROM t WHERE k = 2", "SELECT k FROM t WHERE 1 < k ORDER BY k LIMIT 1"),
+        ("INSERT INTO t VALUES (20, 5)", "UPDATE t SET v = v + 1 WHERE k = 10 + 10 RETURNING v"),
+        ("ALTER TABLE t RENAME v TO w", "SELECT v FROM t WHERE k = 3 LIMIT 1"),
+    ];
+    let answer = |(write, sql): (&str, &str)| {
+        session.ask(world, sql);
+        writer.run(world, write);
+        session.ask(world, sql)
+    };
+    steps.map(answer).into()
+}
+
+#[test]
+fn an_early_statement_finds_each_acknowledged_commit() {
+    assert_eq!(answers_after_other_writes(), ["7", "3", "6", "42703"]);
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b341_and_b342_miss_acknowledged_commits() {
+    use shardforge_core::probe::with_bug;
+    assert_eq!(with_bug(341, answers_after_other_writes)[0], "0");
+    assert_eq!(with_bug(342, answers_after_other_writes)[1], "2");
+}
+
+#[test]
+fn an_early_statement_with_a_large_result_sends_each_row_once() {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    session.run(world, "SET default_transaction_isolation = 'read committed'");
+    let sql = "SELECT repeat('x', 100) FROM t, generate_series(1, 1000)";
+    for _ in 0..3 {
+        assert_eq!(session.ask(world, sql).split(',').count(), 9_000);
+    }
+}
+
+#[test]
+fn an_outdated_statement_writes_its_rows_once() {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    let machine = world.leader_of(SYSTEM_SHARD).unwrap().machine_number();
+    let writer = Puppet::at(world, machine);
+    session.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO log VALUES (1)");
+    // The grant shows the new catalog only after the row is written.
+    writer.run(world, "CREATE TABLE unrelated ()");
+    session.run(world, "INSERT INTO log VALUES (2)");
+    session.run(world, "COMMIT");
+    assert_eq!(writer.ask(world, "SELECT id FROM log ORDER BY id"), "1,2");
+}

@@ -284,6 +284,8 @@ knobs! {
     timestamp_timeout: Duration = 5_000, 400..=5_000, rounds 20;
     /// Time limit for the first timestamp of a new leader.
     timestamp_first_timeout: Duration = 400, 50..=2_000, rounds 4;
+    /// An early statement with more requests begins again with its own timestamp.
+    early_requests_max: usize = 128, 1..=8;
     /// How long the catalog version of a grant counts as the newest one, from the time of its request.
     catalog_lease: Duration = 20, 1..=100;
     /// Spans of a read set. If there are more, those of each table or index are joined.

@@ -78,7 +78,7 @@ impl Replica {
                 return Ok(ShardResponse::Block(rows, resume));
             }
         }
-        self.scan(body).await.map(as_block)
+        self.scan(body, false).await.map(as_block)
     }
 }
 

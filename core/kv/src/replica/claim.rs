@@ -103,7 +103,7 @@ impl Replica {
         let rows_max = usize::try_from(body.rows_max).unwrap_or(usize::MAX);
         let (rows, resume) = match self.scan_memory(&body.span, body.at, body.reverse, rows_max) {
             Ok(scanned) => scanned,
-            Err(span) => self.scan_store(term, body, span, rows_max).await?,
+            Err(span) => self.scan_store(term, body, span, rows_max).await?.0,
         };
         self.check_age(body.at)?;
         let live = rows.into_iter().filter(|(_, version)| !is_tombstone(&version.value));

@@ -61,6 +61,9 @@ pub enum ReplicaError {
     /// The caller's own map has replaced the shard. No node sends this.
     #[error("the shard was replaced")]
     Replaced,
+    /// A key of an early read has a write after its timestamp.
+    #[error("the timestamp is outdated")]
+    Outdated,
 }
 
 /// What a caller should do about a [`ReplicaError`].
@@ -93,6 +96,7 @@ impl ReplicaError {
             | Self::Storage(_)
             | Self::DiskFull
             | Self::Corrupted(_)
+            | Self::Outdated
             | Self::TooOld => Disposition::Report,
             Self::Unknown => Disposition::Resolve,
         }

@@ -402,7 +402,29 @@ impl Replica {
         Ok(reply)
     }
 
-    pub(super) async fn scan(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
+    /// Fails with `Outdated` if a key of an early read has a later write that may have been acknowledged.
+    pub(super) async fn check_newest(&self, body: &GetBody) -> Result<(), ReplicaError> {
+        let GetBody { index_ref, ref keys, at, .. } = *body;
+        let term = self.enter().await?;
+        self.confirm(term).await?;
+        self.wait_for_keys(term, keys, at).await?;
+        if self.latched(keys, Timestamp::MAX).is_some() || self.are_spilled(keys, at) {
+            return Err(ReplicaError::Outdated);
+        }
+        let family = family_of(index_ref.index);
+        let newest = self.newest_of_keys(term, family, keys, Timestamp::MAX).await?;
+        match newest.iter().flatten().any(|version| at < version.timestamp) {
+            true => Err(ReplicaError::Outdated),
+            false => Ok(()),
+        }
+    }
+
+    /// Scans a span. An early scan fails as [`Self::check_newest`] does, and then locks no row.
+    pub(super) async fn scan(
+        &self,
+        body: &ScanBody,
+        is_early: bool,
+    ) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
         if body.span.is_empty() {
             return Ok(ShardResponse::Rows { rows: vec![], tokens: vec![], resume: None });
@@ -410,7 +432,7 @@ impl Replica {
         if body.lock != LockMode::None {
             self.check_fence(body.index_ref)?;
         }
-        let Piece { rows, resume } = self.scan_piece(term, body).await?;
+        let Piece { rows, resume } = self.scan_piece(term, body, is_early).await?;
         if body.lock == LockMode::None || rows.is_empty() {
             return Ok(ShardResponse::Rows { rows, tokens: Vec::new(), resume });
         }
@@ -438,15 +460,34 @@ impl Replica {
     }
 
     /// Returns the live rows of the first part of a span. Only this part stays in the timestamp cache.
-    async fn scan_piece(&self, term: u64, body: &ScanBody) -> Result<Piece, ReplicaError> {
+    async fn scan_piece(
+        &self,
+        term: u64,
+        body: &ScanBody,
+        is_early: bool,
+    ) -> Result<Piece, ReplicaError> {
         self.admit_read(term, ReadTarget::Span(&body.span), body.at, body.txn.id).await?;
         let reader = Some(body.txn.id);
         let mark = self.leader.borrow_mut().tscache.raise_span(&body.span, body.at, reader);
         self.wait_for_span(term, &body.span, body.at).await?;
         let rows_max = usize::try_from(body.rows_max).unwrap_or(usize::MAX);
-        let (rows, resume) = match self.scan_memory(&body.span, body.at, body.reverse, rows_max) {
+        let cached = self.scan_memory(&body.span, body.at, body.reverse, rows_max);
+        if is_early {
+            // The cache has only newest rows. The end of a scan of the store is not known yet.
+            let resume = cached.as_ref().ok().and_then(|(_, resume)| resume.as_ref());
+            let span = body.span.scanned(resume, body.reverse);
+            if self.latched_in(&span, Timestamp::MAX).is_some()
+                || self.is_spilled(&body.span.start, body.at)
+            {
+                return Err(ReplicaError::Outdated);
+            }
+        }
+        let (rows, resume) = match cached {
             Ok(scanned) => scanned,
-            Err(span) => self.scan_store(term, body, span, rows_max).await?,
+            Err(span) => match self.scan_store(term, body, span, rows_max).await? {
+                (_, false) if is_early => return Err(ReplicaError::Outdated),
+                (scanned, _) => scanned,
+            },
         };
         self.check_age(body.at)?;
         if resume.is_some() {
@@ -478,14 +519,14 @@ impl Replica {
         Ok((piece.to_rows(), piece.resume))
     }
 
-    /// Scans the store, and caches the result if it consists of the newest versions.
+    /// Scans the store, and caches the result if it consists of the newest versions. The second value shows that.
     pub(super) async fn scan_store(
         &self,
         term: u64,
         body: &ScanBody,
         span: Span,
         rows_max: usize,
-    ) -> Result<ScannedVersions, ReplicaError> {
+    ) -> Result<(ScannedVersions, bool), ReplicaError> {
         let stamp = self.ports.machine.newest().borrow().ranges().stamp();
         let family = family_of(body.index_ref.index);
         let request = scan_at(family, span.clone(), body.at, body.reverse, rows_max);
@@ -496,7 +537,7 @@ impl Replica {
             let covered = span.scanned(resume.as_ref(), body.reverse);
             self.ports.machine.newest().borrow_mut().ranges_mut().found(stamp, &covered, &rows);
         }
-        Ok((rows, resume))
+        Ok(((rows, resume), newest))
     }
 
     /// Locks keys in key order, which avoids most deadlocks between statements that lock the same rows.

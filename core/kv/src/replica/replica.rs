@@ -33,7 +33,7 @@ use super::machine::Machine;
 use super::oracle::Oracle;
 use super::ports::{Consensus, OtherShards, StoreHandle};
 use super::proposer::Proposer;
-use super::request::{RequestBody, ShardRequest, ShardResponse};
+use super::request::{LockBody, RequestBody, ShardRequest, ShardResponse};
 use super::sequencer::Sequencer;
 use super::spill::SpillWatch;
 use super::tscache::TsCache;
@@ -242,7 +242,19 @@ impl Replica {
             return Err(ReplicaError::Refused(format!("{} is not here", request.shard)));
         }
 
-        match &request.body {
+        let body = match &request.body {
+            RequestBody::Early(read) => match &**read {
+                RequestBody::Scan(body) => {
+                    return Ok(self.unless_lost(body.txn, Box::pin(self.scan(body, true)).await?));
+                }
+                RequestBody::Get(body) | RequestBody::Lock(LockBody { read: body, .. }) => {
+                    Box::pin(self.check_newest(body)).await.map(|()| &**read)?
+                }
+                _ => return Err(ReplicaError::Refused("this request cannot be early".to_owned())),
+            },
+            body => body,
+        };
+        match body {
             RequestBody::Get(body) => Ok(self.unless_lost(body.txn, self.get(body).await?)),
             RequestBody::Lock(body) => {
                 let answers = self.lock_in_order(self.enter().await?, body).await?;
@@ -251,7 +263,9 @@ impl Replica {
             RequestBody::BeginAndGet { read, target, catalog_version } => {
                 Box::pin(self.begin_and_get(read, *target, *catalog_version)).await
             }
-            RequestBody::Scan(body) => Ok(self.unless_lost(body.txn, self.scan(body).await?)),
+            RequestBody::Scan(body) => {
+                Ok(self.unless_lost(body.txn, self.scan(body, false).await?))
+            }
             RequestBody::Stale(read) => Box::pin(self.read_stale(read)).await,
             RequestBody::Block(body) => {
                 Ok(self.unless_lost(body.txn, Box::pin(self.read_block(body)).await?))

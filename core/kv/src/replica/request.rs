@@ -259,6 +259,8 @@ pub enum RequestBody {
         /// The keys of the rows.
         keys: Vec<Key>,
     },
+    /// A `Get`, `Scan` or `Lock` at a timestamp from before its statement. It is served only if its keys have no later write.
+    Early(Box<RequestBody>),
 }
 
 /// The reads that a follower serves.
@@ -313,6 +315,14 @@ impl RequestBody {
             | Self::PublishNotifications(_) => RequestRank::Commit,
             _ => RequestRank::Statement, // reads, locks and batches
         }
+    }
+
+    /// Whether a timer sends the request, and no statement.
+    pub fn is_periodic(&self) -> bool {
+        matches!(
+            self,
+            Self::Beat(_) | Self::Keep { .. } | Self::AdvisoryReported { .. } | Self::Horizon(_)
+        )
     }
 
     /// Returns the table or index whose rows a read may lock.

@@ -161,7 +161,11 @@ impl Transaction {
     }
 
     /// Moves to the granted timestamp before `begin_statement` is called. Keeps the key, mode and response for `take_read_ahead`.
-    fn begin_ahead(&self, grant: Grant, read: Option<(Key, RequestedLock, Box<ShardResponse>)>) {
+    pub(super) fn begin_ahead(
+        &self,
+        grant: Grant,
+        read: Option<(Key, RequestedLock, Box<ShardResponse>)>,
+    ) {
         let at = self.begin_at(grant);
         self.state.borrow_mut().ahead = Some(Box::new(ReadAhead { at, read, has_begun: false }));
     }

@@ -113,7 +113,8 @@ impl Transaction {
                 && !state.buffer.touches(span)
                 && !state.hides(index_ref, command)
                 && !state.cursors.iter().any(|cursor| cursor.continues_with(span));
-            Some(state.read_point(command).at).filter(|at| free && *at != Timestamp::ZERO)?
+            Some(state.read_point(command).at)
+                .filter(|at| free && *at != Timestamp::ZERO && !state.is_early(*at))?
         };
 
         // Read one shard directly, or merge the rows of several.

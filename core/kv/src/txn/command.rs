@@ -161,7 +161,20 @@ impl Transaction {
     }
 
     /// Returns what a command reads. Gets a timestamp if there is none yet.
+    /// An early statement is refused, unless the caller uses [`Self::checked_point`].
     pub(super) async fn read_point(&self, command: CommandNumber) -> Result<ReadPoint, TxnError> {
+        let point = self.checked_point(command).await?;
+        if self.state.borrow().is_early(point.at) {
+            self.refuse_early()?;
+        }
+        Ok(point)
+    }
+
+    /// As [`Self::read_point`], for a request that `ask_waiting` sends.
+    pub(super) async fn checked_point(
+        &self,
+        command: CommandNumber,
+    ) -> Result<ReadPoint, TxnError> {
         self.timestamp().await?;
         Ok(self.state.borrow().read_point(command))
     }

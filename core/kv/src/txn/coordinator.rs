@@ -12,6 +12,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
+
 use super::buffer::Share;
 use super::error::{READ_CHANGED, TxnError};
 use super::references::Purpose;
@@ -66,6 +68,9 @@ impl Transaction {
             true => Ok(self.read_timestamp()),
             false => Box::pin(Critical::new(self.commit_in_shards())).await,
         };
+        if let Ok(at) = result {
+            self.source.oracle.note_granted(at);
+        }
         if let Some(inspector) = self.source.inspector.get() {
             self.report_to(&**inspector, &result);
         }
@@ -564,13 +569,21 @@ impl Transaction {
                 }
             }
         }
-        for (shard, spans) in others {
-            for spans in spans.chunks(knob::commit_locks_max()) {
-                if !self.refresh_spans(shard, spans.to_vec(), to).await? {
-                    return Ok(false);
-                }
-                self.count_checked_keys(spans.len()).await?;
+        let mut requests = others
+            .iter()
+            .flat_map(|(shard, spans)| {
+                spans.chunks(knob::commit_locks_max()).map(|spans| (*shard, spans))
+            })
+            .peekable();
+        while requests.peek().is_some() {
+            let (wave, count) = next_wave(&mut requests, |(_, spans)| spans.len());
+            let checks = wave
+                .into_iter()
+                .map(|(shard, spans)| self.refresh_spans(shard, spans.to_vec(), to));
+            if try_join_all(checks).await?.contains(&false) {
+                return Ok(false);
             }
+            self.count_checked_keys(count).await?;
         }
         Ok(true)
     }
@@ -595,6 +608,22 @@ impl State {
     pub(super) fn sends_locks_to(&self, shard: ShardId) -> bool {
         self.locked.len() <= knob::commit_locks_max() && self.commit_shards.contains(&shard)
     }
+}
+
+/// Takes the next requests of a check, until they have as many keys as one request may have. Returns that number too.
+pub(super) fn next_wave<T>(
+    requests: &mut impl Iterator<Item = T>,
+    keys_of: impl Fn(&T) -> usize,
+) -> (Vec<T>, usize) {
+    let mut wave = Vec::new();
+    let mut count = 0;
+    while count < knob::commit_locks_max()
+        && let Some(request) = requests.next()
+    {
+        count += keys_of(&request);
+        wave.push(request);
+    }
+    (wave, count)
 }
 
 /// Returns how long readers wait if an attempt is pushed. `previous` is the duration of the attempt before it.

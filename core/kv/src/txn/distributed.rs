@@ -123,7 +123,7 @@ impl Transaction {
     }
 
     fn begin_attempt(&self, mut shares: Vec<Share>) -> Attempt {
-        if knob::commit_parts_at_once() < shares.len() {
+        if parts_at_once(&shares) < shares.len() {
             // Each shard gets a part early, so that it does not close the timestamp before the others arrive.
             let mut seen = BTreeSet::new();
             let mut later =
@@ -154,10 +154,11 @@ impl Transaction {
         // The first part of a schema change makes all nodes read the catalog. They would push a part that is sent later.
         let is_catalog = |share: &Share| attempt.catalog && share.shard == SYSTEM_SHARD;
         let catalog_end = attempt.shares.iter().rposition(is_catalog).map_or(0, |last| last + 1);
+        let wave_size = parts_at_once(&attempt.shares);
         let mut end = 0;
         while end < count {
             let first = end;
-            end = count.min(first + knob::commit_parts_at_once()).max(catalog_end);
+            end = count.min(first + wave_size).max(catalog_end);
             let writes = attempt.shares[first..end].iter().flat_map(|share| &share.writes);
             let bytes = writes.map(ShardWrite::bytes).sum::<usize>();
             attempt.deadline =
@@ -303,6 +304,18 @@ impl Transaction {
             let report = report_to(Rc::clone(&self.source), shard, self.id, attempt.at, committed);
             self.source.router.clock().spawn_detached(report);
         }
+    }
+}
+
+/// Returns how many parts are sent at the same time. Those of a small commit delay no other commit, so more of them go together.
+fn parts_at_once(shares: &[Share]) -> usize {
+    let usual = knob::commit_parts_at_once();
+    let bytes =
+        || shares.iter().flat_map(|share| &share.writes).map(ShardWrite::bytes).sum::<usize>();
+    if usual < shares.len() && bytes() <= knob::commit_piece_bytes() {
+        usual * usual
+    } else {
+        usual
     }
 }
 

@@ -80,6 +80,7 @@ impl TxnError {
             ReplicaError::Unknown => Self::Unknown,
             ReplicaError::DiskFull => Self::DiskFull("a store waits for free space".to_owned()),
             ReplicaError::TooOld => Self::TooOld,
+            ReplicaError::Outdated => Self::Changed,
             ReplicaError::Retired(_) | ReplicaError::Replaced => Self::Retired,
             ReplicaError::NotLeader { .. }
             | ReplicaError::NotReady

@@ -40,6 +40,11 @@ impl ReadTimes {
         self.running.borrow_mut().insert(txn, at.previous());
     }
 
+    /// Returns the lowest timestamp at which a new transaction may read.
+    pub(super) fn lowest_new(&self) -> Timestamp {
+        self.granted.get().next()
+    }
+
     /// Records that a transaction has ended.
     pub(super) fn end(&self, txn: TxnId) {
         self.running.borrow_mut().remove(&txn);

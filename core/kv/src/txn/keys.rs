@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 
 use super::error::TxnError;
+use super::ordered_locks::KeyLock;
 use super::statement::{Others, Versions};
 use super::successors::rerouted;
 use super::transaction::Transaction;
@@ -50,6 +51,12 @@ impl Transaction {
     ) -> Result<Vec<Option<Found>>, TxnError> {
         if locking.mode == LockMode::None {
             return self.read_routed(index_ref, keys, locking, command).await;
+        }
+        let is_for_write = matches!(locking.mode, LockMode::NoKeyExclusive | LockMode::Exclusive);
+        if is_for_write && 1 < keys.len() && !index_ref.is_system() && self.has_several_shards() {
+            let wanted =
+                keys.iter().map(|(key, hash)| KeyLock::of_key(index_ref, key, *hash, locking.mode));
+            return Box::pin(self.lock_all(&Vec::from_iter(wanted), locking.wait, command)).await;
         }
         rerouted(async || {
             let mut found = vec![None; keys.len()];

@@ -111,7 +111,7 @@ impl Transaction {
         rows_max: usize,
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
-        let at = self.read_point(command).await?.at;
+        let at = self.checked_point(command).await?.at;
 
         // Continue with the cursor of the previous batch, if it was kept. It holds rows that were read ahead.
         let kept = self.take_cursor(request, at);

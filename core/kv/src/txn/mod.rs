@@ -47,6 +47,7 @@ mod command;
 mod coordinator;
 pub mod detached;
 mod distributed;
+pub mod early;
 pub mod edits;
 pub mod error;
 pub mod export;

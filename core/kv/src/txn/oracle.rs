@@ -1,11 +1,10 @@
-//! Client of the timestamp oracle. It sends one request at a time for all transactions of a cell.
+//! Client of the timestamp oracle. It sends the requests for all transactions of a cell: one at a time, or a few to a distant oracle.
 //!
 //! Transactions that ask while a request is in progress wait for the next one. So a timestamp is always granted after
 //! it was asked for, and the order of timestamps agrees with real time.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -21,13 +20,21 @@ use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
+/// Requests overlap from this round trip on. A nearer oracle serves more transactions if they share fewer requests.
+const FAR: Duration = Duration::from_millis(2);
+/// The requests that may overlap.
+const REQUESTS_MAX: u32 = 8;
+
 type Granted = Result<Grant, TxnError>;
 /// Waiting callers, each with its lowest acceptable timestamp.
 type Waiting = Vec<(Timestamp, oneshot::Sender<Granted>)>;
 
 #[derive(Default)]
 struct State {
-    is_requesting: bool,
+    /// The tasks that send requests.
+    requests: usize,
+    /// Whether one of them has not taken its first callers yet.
+    is_next_planned: bool,
     waiting: Waiting,
 }
 
@@ -40,13 +47,15 @@ pub struct OracleClient {
     catalog: Cell<(u64, Mono)>,
     /// About the shortest of the recent times for a grant. Zero if the oracle is in this cell.
     round_trip: Cell<Duration>,
+    /// The highest timestamp of all grants and commits.
+    newest: Cell<Timestamp>,
 }
 
 impl OracleClient {
     /// Creates a client that sends its requests through `router`.
     pub fn new(router: Rc<Router>) -> Rc<Self> {
-        let (state, catalog, round_trip) = Default::default();
-        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog, round_trip })
+        let (state, catalog, round_trip, newest) = Default::default();
+        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog, round_trip, newest })
     }
 
     /// Returns a new timestamp of at least `at_least`.
@@ -58,32 +67,53 @@ impl OracleClient {
         if let Some(granted) = self.try_grant(at_least) {
             return Ok(granted);
         }
+        self.request_grant(at_least, deadline).await
+    }
+
+    /// As [`Self::grant`]. The request is on its way before the result is polled.
+    pub(super) fn request_grant(
+        &self,
+        at_least: Timestamp,
+        deadline: Mono,
+    ) -> impl Future<Output = Granted> + use<> {
         let (sender, answer) = oneshot::channel();
-        let begin = {
-            let mut state = self.state.borrow_mut();
-            let begin = !std::mem::replace(&mut state.is_requesting, true);
-            if !begin {
-                state.waiting.push((at_least, sender));
-                None
-            } else {
-                Some(sender)
-            }
+        let clock = self.router.clock().clone();
+        let pause = {
+            let state = &mut *self.state.borrow_mut();
+            state.waiting.push((at_least, sender));
+            let pause = self.pause_before_request(state);
+            state.requests += usize::from(pause.is_some());
+            state.is_next_planned |= pause.is_some();
+            pause
         };
-        if let (Some(sender), Some(me)) = (begin, self.me.upgrade()) {
-            let request = Box::pin(me.clone().request_many(1, at_least));
-            let batch = vec![(at_least, sender)];
-            self.router.clock().spawn_detached(me.serve_waiting(batch, request));
+        if let Some((pause, me)) = pause.zip(self.me.upgrade()) {
+            clock.spawn_detached(me.serve_waiting(pause));
         }
-        match self.router.clock().timeout_at(deadline, answer).await {
-            Ok(Ok(granted)) => granted,
-            Ok(Err(_)) | Err(_) => Err(unavailable()),
+        async move {
+            match clock.timeout_at(deadline, answer).await {
+                Ok(Ok(granted)) => granted,
+                Ok(Err(_)) | Err(_) => Err(unavailable()),
+            }
+        }
+    }
+
+    /// Returns when a further request starts, or `None` if a new caller must wait for one that is planned or in progress.
+    fn pause_before_request(&self, state: &State) -> Option<Duration> {
+        let round_trip = self.round_trip.get();
+        match state.requests {
+            _ if state.is_next_planned => None,
+            0 => Some(Duration::ZERO),
+            count if count < REQUESTS_MAX as usize && FAR <= round_trip => {
+                Some(round_trip / REQUESTS_MAX)
+            }
+            _ => None, // a response follows soon
         }
     }
 
     /// As [`Self::grant`], without waiting. Returns `None` if the oracle is on another node or a request is in
     /// progress.
     pub fn try_grant(&self, at_least: Timestamp) -> Option<Grant> {
-        if self.state.borrow().is_requesting {
+        if 0 < self.state.borrow().requests {
             return None;
         }
         let body = RequestBody::Timestamp(TimestampBody { count: 1, at_least, hold: None });
@@ -120,39 +150,33 @@ impl OracleClient {
         }
     }
 
-    async fn request_many(self: Rc<Self>, count: u32, at_least: Timestamp) -> Granted {
-        let deadline = self.router.clock().now().mono + knob::timestamp_timeout();
-        self.request(TimestampBody { count, at_least, hold: None }, deadline).await
-    }
-
-    /// Waits for the response to a first request, then sends further requests until no caller waits.
-    async fn serve_waiting(
-        self: Rc<Self>,
-        mut batch: Waiting,
-        request: Pin<Box<impl Future<Output = Granted>>>,
-    ) {
-        let mut granted = request.await;
+    /// Sends requests after a pause, until no caller waits.
+    async fn serve_waiting(self: Rc<Self>, pause: Duration) {
+        if !pause.is_zero() {
+            self.router.clock().sleep(pause).await;
+        }
+        self.state.borrow_mut().is_next_planned = false;
         loop {
-            for (number, (_, sender)) in (0u64..).zip(batch) {
-                let _ = sender.send(
-                    granted
-                        .clone()
-                        .map(|grant| Grant { first: Timestamp(grant.first.0 + number), ..grant }),
-                );
-            }
-            batch = {
+            let batch: Waiting = {
                 let mut state = self.state.borrow_mut();
                 state.waiting.retain(|(_, sender)| !sender.is_closed());
                 let len = state.waiting.len().min(knob::timestamp_batch_max());
                 if len == 0 {
-                    state.is_requesting = false;
+                    state.requests -= 1;
                     return;
                 }
                 state.waiting.drain(..len).collect()
             };
             let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
             let at_least = batch.iter().map(|(floor, _)| *floor).max().unwrap_or_default();
-            granted = self.clone().request_many(count, at_least).await;
+            let deadline = self.router.clock().now().mono + knob::timestamp_timeout();
+            let granted =
+                self.request(TimestampBody { count, at_least, hold: None }, deadline).await;
+            for (number, (_, sender)) in (0u64..).zip(batch) {
+                let own =
+                    |grant: Grant| Grant { first: Timestamp(grant.first.0 + number), ..grant };
+                let _ = sender.send(granted.clone().map(own));
+            }
         }
     }
 }
@@ -174,12 +198,23 @@ impl OracleClient {
 
     /// Keeps the catalog version of a grant that was requested at `asked`.
     pub(super) fn noted(&self, grant: Grant, asked: Mono) -> Grant {
+        self.note_granted(grant.first);
         let (version, last) = self.catalog.get();
         self.catalog.set((version.max(grant.catalog_version), last.max(asked)));
         let taken = self.router.clock().now().mono.since(asked);
         self.round_trip
             .update(|known| if known.is_zero() { taken } else { taken.min(known + known / 8) });
         grant
+    }
+
+    /// Records a timestamp that the oracle has granted.
+    pub(super) fn note_granted(&self, at: Timestamp) {
+        self.newest.update(|known| known.max(at));
+    }
+
+    /// Returns the highest timestamp and the highest catalog version that this cell has seen.
+    pub(super) fn newest(&self) -> Grant {
+        Grant { first: self.newest.get(), catalog_version: self.catalog.get().0 }
     }
 
     /// Returns about how long a grant takes.

@@ -17,6 +17,7 @@ use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::{Locked, Transaction, unexpected};
 use super::types::{CommandNumber, Found, Isolation, LockWait, Locking, RowLockMode};
+use crate::knob;
 use crate::replica::request::{
     GetBody, LockAnswer, LockBody, LockMode, LockTarget, LockToken, RequestBody, ShardResponse,
     StoredVersion, Wait,
@@ -40,6 +41,13 @@ pub struct KeyLock {
     pub mode: LockMode,
     /// What is locked.
     pub target: LockTarget,
+}
+
+impl KeyLock {
+    /// Returns the lock of a key, whichever row it has.
+    pub(super) fn of_key(index_ref: IndexRef, key: &Key, hash: u16, mode: LockMode) -> Self {
+        Self { index_ref, key: key.clone(), hash, mode, target: LockTarget::Key }
+    }
 }
 
 /// The result for one [`KeyLock`].
@@ -120,6 +128,23 @@ impl Transaction {
         .await
     }
 
+    /// Takes locks of [`KeyLock::of_key`] in their order, and returns the newest rows. Free ones need one round trip for all shards.
+    pub(super) async fn lock_all(
+        &self,
+        locks: &[KeyLock],
+        wait: LockWait,
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        let mut rows = Vec::with_capacity(locks.len());
+        while rows.len() < locks.len() {
+            let end = locks.len().min(rows.len() + knob::keys_read_max());
+            let scope = LockScope { command, since: None, wait };
+            let outcomes = self.lock_in_order(&locks[rows.len()..end], scope).await?;
+            rows.extend(outcomes.iter().map(|outcome| outcome.found().cloned()));
+        }
+        Ok(rows)
+    }
+
     fn has_unlocked_writes(&self) -> bool {
         self.is_unlocked() && !self.state.borrow().buffer.is_empty()
     }
@@ -135,7 +160,7 @@ impl Transaction {
         locks: &[KeyLock],
         scope: LockScope,
     ) -> Result<Vec<LockOutcome>, TxnError> {
-        let point = self.read_point(scope.command).await?;
+        let point = self.checked_point(scope.command).await?;
         let point = ReadPoint { at: scope.since.unwrap_or(point.at), ..point };
         let (own_outcomes, groups) = self.group_locks(locks, scope.command);
         let may_wait = groups.len() == 1 && groups[0].places[0] == 0;

@@ -22,6 +22,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
+
+use super::coordinator::next_wave;
 use super::error::TxnError;
 use super::keys::RoutedKey;
 use super::ordered_locks::{KeyLock, LockOutcome, LockScope};
@@ -101,6 +104,10 @@ impl Transaction {
     pub async fn view_newest(&self) -> Result<NewestView<'_>, TxnError> {
         self.timestamp().await?;
         let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        // The actions of foreign keys can fire triggers, which must not run twice.
+        if self.state.borrow().early.is_some() {
+            Box::pin(self.confirm_early_catalog()).await?;
+        }
         let mut state = self.state.borrow_mut();
         state.locked_floor = state.locked_floor.max(grant.first);
         let at = std::mem::replace(&mut state.at, grant.first);
@@ -256,7 +263,9 @@ impl Transaction {
         // A row that the transaction has updated before it deleted it has only a weaker lock, and index entries have none.
         rerouted(async || {
             let mut shards: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
-            for (key, hash) in keys {
+            for (key, hash) in
+                keys.iter().filter(|(key, _)| self.held_mode(key) != LockMode::Exclusive)
+            {
                 let shard = self.source.router.cache().map().route_row(index_ref, *hash);
                 shards.entry(shard).or_default().push(key.clone());
             }
@@ -315,20 +324,28 @@ impl Transaction {
         }
 
         // Each key must still exist at `to`.
-        for ((shard, ..), (index_ref, keys)) in others {
-            for keys in keys.chunks(knob::commit_locks_max()) {
-                if !self.exist_at(shard, index_ref, keys, to).await? {
-                    return Ok(false);
-                }
-                for key in keys {
-                    if let Some(Locked { purpose: Purpose::Referenced(valid_to, _), .. }) =
-                        self.state.borrow_mut().locked.get_mut(key)
-                    {
-                        *valid_to = to;
-                    }
-                }
-                self.count_checked_keys(keys.len()).await?;
+        let mut requests = others
+            .iter()
+            .flat_map(|((shard, ..), (index_ref, keys))| {
+                keys.chunks(knob::commit_locks_max()).map(|keys| (*shard, *index_ref, keys))
+            })
+            .peekable();
+        while requests.peek().is_some() {
+            let (wave, count) = next_wave(&mut requests, |(.., keys)| keys.len());
+            let checks = wave
+                .iter()
+                .map(|(shard, index_ref, keys)| self.exist_at(*shard, *index_ref, keys, to));
+            if try_join_all(checks).await?.contains(&false) {
+                return Ok(false);
             }
+            for key in wave.iter().flat_map(|(.., keys)| *keys) {
+                if let Some(Locked { purpose: Purpose::Referenced(valid_to, _), .. }) =
+                    self.state.borrow_mut().locked.get_mut(key)
+                {
+                    *valid_to = to;
+                }
+            }
+            self.count_checked_keys(count).await?;
         }
         Ok(true)
     }

@@ -203,7 +203,7 @@ impl Router {
     /// Starts to time a request for the trace of the running statement. Returns `None` if the statement is not traced.
     fn step(&self, shard: ShardId, body: &RequestBody) -> Option<Box<OpenStep<'_>>> {
         let log = self.steps.borrow().clone().filter(|log| log.is_on.get())?;
-        let name = match body {
+        let name = match if let RequestBody::Early(read) = body { read } else { body } {
             RequestBody::Get(_) => "shard get",
             RequestBody::Scan(_) => "shard scan",
             RequestBody::Commit(_) => "shard commit",

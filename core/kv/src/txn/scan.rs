@@ -140,7 +140,7 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<ShardRows, TxnError> {
         let ScanRequest { index_ref, reverse, .. } = *request;
-        let ReadPoint { at, last_batch } = self.read_point(command).await?;
+        let ReadPoint { at, last_batch } = self.checked_point(command).await?;
         let txn = self.as_ref();
         let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);
         let RowLockMode { mode: lock, only_reads } = lock;

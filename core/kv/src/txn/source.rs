@@ -210,8 +210,12 @@ impl TxnSource {
 
     /// Whether the timestamp oracle is known to be in another cell or on another node.
     pub fn is_oracle_remote(&self) -> bool {
-        !self.cells.is_storage()
-            || self.router.cache().leader(SYSTEM_SHARD).is_some_and(|leader| leader != self.node)
+        !self.cells.is_storage() || self.is_oracle_on_peer()
+    }
+
+    /// Whether the timestamp oracle is known to be on another node.
+    pub fn is_oracle_on_peer(&self) -> bool {
+        self.router.cache().leader(SYSTEM_SHARD).is_some_and(|leader| leader != self.node)
     }
 
     /// Returns the size of a write buffer from which on its rows are spilled, in bytes.

@@ -336,8 +336,8 @@ impl Transaction {
         let free = state.phase == Phase::Active
             && state.buffer.get(key).is_none()
             && !state.hides(index_ref, command);
-        let point =
-            Some(state.read_point(command)).filter(|point| free && point.at != Timestamp::ZERO)?;
+        let point = Some(state.read_point(command))
+            .filter(|point| free && point.at != Timestamp::ZERO && !state.is_early(point.at))?;
         Some((self.source.router.cache().map().route_row(index_ref, hash), point))
     }
 
@@ -410,7 +410,7 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
         let Locking { mode: lock, wait } = locking;
-        let at = self.read_point(command).await?.at;
+        let at = self.checked_point(command).await?.at;
         let versions = self.ask_keys(shard, index_ref, keys, lock, wait, command).await?;
         let mut newest = Timestamp::ZERO;
         for (key, version) in keys.iter().zip(&versions) {
@@ -461,7 +461,7 @@ impl Transaction {
         wait: LockWait,
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let ReadPoint { at, last_batch } = self.read_point(command).await?;
+        let ReadPoint { at, last_batch } = self.checked_point(command).await?;
         let body = |wait| {
             let txn = self.as_ref();
             let keys = keys.to_vec();
@@ -506,6 +506,7 @@ impl Transaction {
         let slices = Slices::new(wait, clock.now().mono);
         let mut reported = None;
         let mut passes_fence = false;
+        let mut has_waited = false;
         let _waiting = (lock != LockMode::None).then(|| self.begin_wait(shard));
 
         // Wait in slices. After each one, report the wait for deadlock detection across shards.
@@ -519,8 +520,16 @@ impl Transaction {
             if passes_fence && let Some(index_ref) = request.locked_index() {
                 index_ref.version = u32::MAX;
             }
+            // A write after the first slice is concurrent with the statement.
+            if !has_waited {
+                request = self.checked(request)?;
+            }
             let sent = self.source.router.send(shard, request, Repeat::Freely, deadline).await;
+            has_waited |= sent == Err(SendError::Refused(ReplicaError::StillWaiting));
             match sent {
+                Err(SendError::Refused(ReplicaError::Outdated)) => {
+                    break self.refuse_early().and(Err(TxnError::Changed));
+                }
                 Err(SendError::Refused(ReplicaError::WrongSchema))
                     if !passes_fence && self.only_locks_rows(body(Wait::No)) =>
                 {

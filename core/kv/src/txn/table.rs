@@ -30,7 +30,7 @@ use crate::replica::request::{
     ShardResponse, TableLockBody, Wait,
 };
 use shardforge_base::border::critical;
-use shardforge_base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
+use shardforge_base::id::{IndexId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::table_lock::{TableLockMode, TableLockModes};
@@ -415,10 +415,19 @@ impl Transaction {
             .cache()
             .map()
             .route(IndexRef { table, ..IndexRef::default() }, Route::All);
-        for shard in shards {
-            while self.source.ask(shard, RequestBody::PreparedUser(table)).await?
-                != ShardResponse::Users(Vec::new())
-            {
+        let is_free = async |shard: ShardId| {
+            let users = self.source.ask(shard, RequestBody::PreparedUser(table)).await?;
+            Ok::<_, TxnError>(users == ShardResponse::Users(Vec::new()))
+        };
+        let mut used = Vec::new();
+        for some in shards.chunks(knob::fences_at_once()) {
+            let answers = try_join_all(some.iter().map(|shard| is_free(*shard))).await?;
+            used.extend(
+                some.iter().zip(answers).filter(|(_, is_free)| !is_free).map(|(shard, _)| *shard),
+            );
+        }
+        for shard in used {
+            while !is_free(shard).await? {
                 let _waiting = self.begin_wait(shard);
                 let wait = slices.next(clock.now().mono, knob::deadlock_report_every());
                 clock.sleep(wait.duration()).await;

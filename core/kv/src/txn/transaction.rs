@@ -21,6 +21,7 @@ use super::journal::ChangeJournal;
 use crate::knob;
 
 use super::buffer::Buffer;
+use super::early::EarlyStatement;
 use super::edits::RowEdit;
 use super::error::{READ_CHANGED, TxnError};
 use super::merged_scan::ScanCursor;
@@ -176,6 +177,10 @@ pub(super) struct State {
     pub(super) edits: Option<Vec<RowEdit>>,
     /// A row that has arrived with the timestamp of the current statement.
     pub(super) ahead: Option<Box<ReadAhead>>,
+    /// Set while a statement runs before its timestamp has arrived.
+    pub(super) early: Option<Box<EarlyStatement>>,
+    /// Whether `start` is the timestamp of an early statement.
+    pub(super) is_start_assumed: bool,
     /// Of unfinished scans over several shards, the newest one first.
     pub(super) cursors: Vec<ScanCursor>,
 }
@@ -349,7 +354,9 @@ impl Transaction {
             state.start = grant.first;
             state.first_catalog_version = grant.catalog_version;
             self.source.read_times.began(self.id, grant.first);
-            if let Some(inspector) = self.source.inspector.get().filter(|_| !self.is_stale) {
+            state.is_start_assumed = state.early.is_some();
+            let is_granted = !self.is_stale && !state.is_start_assumed;
+            if let Some(inspector) = self.source.inspector.get().filter(|_| is_granted) {
                 inspector.began(self.id, grant.first);
             }
         }

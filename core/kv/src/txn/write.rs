@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::change_log::CHUNKS;
 use super::error::TxnError;
-use super::keys::RoutedKey;
 use super::ordered_locks::{KeyLock, LockOutcome, LockScope};
 use super::transaction::{State, Transaction};
 use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
@@ -53,15 +52,12 @@ impl Transaction {
 
     /// Locks the entries of unique indexes that these writes delete.
     async fn lock_freed(&self, writes: &[RowWrite]) -> Result<(), TxnError> {
-        let mut groups: BTreeMap<(u32, u32), (IndexRef, Vec<RoutedKey>)> = BTreeMap::new();
-        for write in writes.iter().filter(|write| write.kind == WriteKind::Free) {
-            let group = groups.entry((write.index_ref.table.0, write.index_ref.index.0));
-            group.or_insert((write.index_ref, Vec::new())).1.push((write.key.clone(), write.hash));
-        }
-        for (index_ref, keys) in groups.into_values() {
-            self.get_routed(index_ref, &keys, LockMode::Exclusive, self.lock_wait.get()).await?;
-        }
-        Ok(())
+        let freed = writes.iter().filter(|write| write.kind == WriteKind::Free);
+        let lock = |write: &RowWrite| {
+            KeyLock::of_key(write.index_ref, &write.key, write.hash, LockMode::Exclusive)
+        };
+        let locks = Vec::from_iter(freed.map(lock));
+        self.lock_all(&locks, self.lock_wait.get(), CommandNumber::NEWEST).await.map(drop)
     }
 
     /// Locks the keys of inserts and checks that they have no live row. Returns the version of each key for the check

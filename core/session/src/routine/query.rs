@@ -316,9 +316,18 @@ impl CallFrame {
             let effects = || (open.txn.write_count(), self.context.facts.objects.cursor_uses.get());
             // At READ COMMITTED each statement sees what was committed before it began.
             let mut is_stale = open.isolation == Isolation::ReadCommitted && self.is_volatile;
+            // A new snapshot also has the newest privileges, and costs the same request.
+            let is_plan = statement.properties().runner == Runner::Plan;
+            let mut has_new_snapshot = is_stale && is_plan && !open.has_newest_authority();
+            if has_new_snapshot {
+                is_stale = false;
+                Box::pin(open.begin_statement(&self.context.services)).await?;
+            }
             for _ in 0..ATTEMPTS_MAX {
                 self.context.tick(4 + values.len() / 8).await;
-                open.renew_authority(&self.context.services).await?;
+                if !std::mem::take(&mut has_new_snapshot) {
+                    open.renew_authority(&self.context.services).await?;
+                }
                 let context = Rc::new(self.context.child(Rc::clone(&values)));
                 let before = effects();
                 context.nesting.control.set(control.clone());
@@ -340,6 +349,7 @@ impl CallFrame {
                     .map_or(true, |planned| !planned.tables.is_empty() || planned.reads_indirectly);
                 if needs_snapshot && std::mem::take(&mut is_stale) {
                     Box::pin(open.begin_statement(&context.services)).await?;
+                    has_new_snapshot = true;
                     continue;
                 }
                 let planned = match planned {

@@ -31,9 +31,11 @@ pub(super) fn serve(
 ) -> LocalBoxFuture<'static, Answer> {
     Box::pin(async move {
         let arrival = inspector.arrived(&replica);
-        serving
-            .await
-            .inspect(|response| inspector.served(&replica, arrival, &request.body, response))
+        let body = match &request.body {
+            RequestBody::Early(read) => read,
+            body => body,
+        };
+        serving.await.inspect(|response| inspector.served(&replica, arrival, body, response))
     })
 }
 

@@ -1,0 +1,103 @@
+//! Runs a statement before its timestamp has arrived from another node. See `shardforge_kv::txn::early`.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use crate::prepared::Work;
+use crate::run::{Completion, Request};
+use crate::session::Session;
+use shardforge_base::error::SqlError;
+use shardforge_kv::txn::early::EarlyOutcome;
+use shardforge_sql::context::transaction::OpenTransaction;
+
+/// A statement that is always outdated tries once in so many runs.
+const PAUSE_MAX: u8 = 64;
+
+/// Keeps a statement from early runs if these are mostly outdated, for example because it reads a hot row.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyBackoff {
+    /// The runs that wait for their timestamp after the next outdated one.
+    pause: Cell<u8>,
+    /// The runs that remain of the present pause.
+    left: Cell<u8>,
+}
+
+impl EarlyBackoff {
+    /// Counts a run. Returns whether it may be early.
+    fn admits(&self) -> bool {
+        self.left.replace(self.left.get().saturating_sub(1)) == 0
+    }
+
+    fn note(&self, outcome: EarlyOutcome) {
+        let pause = self.pause.get();
+        match outcome {
+            EarlyOutcome::Confirmed => self.pause.set(pause / 2),
+            EarlyOutcome::Outdated => {
+                self.left.set(pause);
+                self.pause.set(PAUSE_MAX.min(2 * pause + 1));
+            }
+        }
+    }
+}
+
+impl Session {
+    /// Runs a statement early, without its commit. Returns `None` if it must run as usual. The client has not received anything then.
+    pub(crate) async fn run_early(
+        &mut self,
+        request: &Request,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Option<Completion>, SqlError> {
+        let prepared = &request.prepared;
+        let Work::Planned(slot) = &prepared.work else { return Ok(None) };
+        let Some(catalog) = self.services.catalog.newest() else { return Ok(None) };
+        // A statement can move a cursor, and the rows of new tables cannot be undone.
+        let is_possible = slot.borrow().as_ref().is_none_or(|planned| planned.may_begin_early)
+            && !open.has_changed_catalog()
+            && !open.has_new_tables()
+            && self.objects.cursors().is_empty()
+            && !self.services.source.lacks_majority();
+        if !is_possible || !prepared.backoff.admits() || !open.txn.begin_early(catalog.version()) {
+            return Ok(None);
+        }
+        let mark = self.replies.mark();
+        let savepoint = open.txn.savepoint_count();
+        let result = self.try_early(request, open).await;
+
+        let confirmed = open.txn.end_early();
+        let confirmed = async { Ok(confirmed.await?) };
+        let outcome = match &result {
+            // The session's cancel request or timeout is used up.
+            Err(error) if error.state.0.starts_with(b"57") => Ok(EarlyOutcome::Confirmed),
+            _ => Self::guarded(&self.inbox, self.statement_expiry(), confirmed).await,
+        };
+        let mut undone = Ok(());
+        if outcome != Ok(EarlyOutcome::Confirmed) {
+            assert!(self.replies.rewind(mark), "the rows of an early statement were sent");
+            if savepoint < open.txn.savepoint_count() {
+                undone = open.txn.undo_writes(savepoint).await;
+            }
+        }
+        open.txn.release_savepoint(savepoint);
+        undone?;
+        let outcome = outcome?;
+        prepared.backoff.note(outcome);
+        if outcome == EarlyOutcome::Confirmed { result.map(Some) } else { Ok(None) }
+    }
+
+    /// Plans and runs a statement that has begun early. Sets a savepoint if it writes.
+    async fn try_early(
+        &mut self,
+        request: &Request,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Completion, SqlError> {
+        self.open_transaction(request.autocommit).await?;
+        let planned = self.current_plan(&request.prepared, &request.parameters, open).await?;
+        if !planned.may_begin_early {
+            open.txn.refuse_early()?;
+        }
+        if planned.plan.root.target().is_some() {
+            open.txn.set_savepoint();
+        }
+        self.run_planned(request, &planned, open).await
+    }
+}

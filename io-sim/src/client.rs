@@ -54,6 +54,10 @@ pub enum Next {
 pub trait ClientScript {
     /// Returns the next step. `outcome` is the result of the previous one.
     fn next(&mut self, now: Mono, outcome: Outcome) -> Next;
+    /// Returns the messages that the client sends for its query, if they are not one simple query.
+    fn messages(&mut self) -> Option<Vec<ClientRequest>> {
+        None
+    }
     /// Sees each reply. Returns requests that reach the server at once, such as the input of a COPY.
     fn received(&mut self, _reply: &ClientReply) -> Vec<ClientRequest> {
         Vec::new()
@@ -73,6 +77,10 @@ pub trait ClientScript {
 impl<S: ClientScript + ?Sized> ClientScript for Box<S> {
     fn next(&mut self, now: Mono, outcome: Outcome) -> Next {
         S::next(self, now, outcome)
+    }
+
+    fn messages(&mut self) -> Option<Vec<ClientRequest>> {
+        S::messages(self)
     }
 
     fn received(&mut self, reply: &ClientReply) -> Vec<ClientRequest> {

@@ -42,6 +42,14 @@ impl World {
         }
     }
 
+    fn send_together(&mut self, id: NodeId, session: SessionId, requests: Vec<ClientRequest>) {
+        let life = self.hosts[&id].life;
+        let delay = self.net.latency(&mut self.net_rng);
+        for request in requests {
+            self.after(delay, Event::Request(id, life, session, request));
+        }
+    }
+
     fn send_query(&mut self, id: NodeId, session: SessionId, sql: String) {
         if sql.starts_with(PARSE_ONLY) || sql == BIND_ONLY {
             let [parse, bind, _, execute, sync] =
@@ -50,12 +58,7 @@ impl World {
                 true => [bind, execute, sync],
                 false => [parse, ClientRequest::DescribeStatement(String::new()), sync],
             };
-            let life = self.hosts[&id].life;
-            let delay = self.net.latency(&mut self.net_rng);
-            for request in requests {
-                self.after(delay, Event::Request(id, life, session, request));
-            }
-            return;
+            return self.send_together(id, session, requests.into());
         }
         // COPY would need a second Sync.
         let is_single = !sql.contains(';')
@@ -217,7 +220,10 @@ impl World {
                 if let Some(delay) = self.clients[number].script.cancel_after() {
                     self.after(delay, Event::Cancel(number, turn));
                 }
-                self.send_query(id, session, sql);
+                match self.clients[number].script.messages() {
+                    Some(requests) => self.send_together(id, session, requests),
+                    None => self.send_query(id, session, sql),
+                }
             }
             (Next::Sleep(time), Some(_)) => self.after(time, Event::ClientWakes(number, turn)),
             (Next::Reconnect, Some(_)) => self.hang_up(number),

@@ -77,7 +77,7 @@ impl World {
             Fault::Part(part, lasts) => self.fail_part(part, lasts),
             Fault::HandOver(shard) => {
                 if let Some(id) = self.leader_of(shard) {
-                    self.operate(id, HandOver(shard));
+                    self.operate(id, HandOver { shard, to: None });
                 }
             }
             Fault::DamageLog(id, damage) => self.damage_log(id, damage),

@@ -41,7 +41,7 @@ use crate::turn::draw_slowness;
 pub const QUERY_PATIENCE: Duration = Duration::from_secs(15);
 /// Under lasting conditions a client waits so many of their slowest rounds longer.
 const PATIENCE_ROUNDS: u32 = 60;
-pub(crate) const RECONNECT_AFTER: Duration = Duration::from_millis(50);
+pub const RECONNECT_AFTER: Duration = Duration::from_millis(50);
 
 /// Configuration of a [`World`].
 #[derive(Clone, Debug)]

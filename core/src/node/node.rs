@@ -231,6 +231,11 @@ impl Node {
         self.shared.host(shard).is_some_and(|host| host.group.lease_valid(now))
     }
 
+    /// Returns how many requests this node has sent to the shards of peers, without the periodic ones.
+    pub fn sent_requests(&self) -> u64 {
+        self.shared.calls.sent.get()
+    }
+
     /// Passes the steps of this node to an inspector. Call it before the node opens its shards.
     pub fn set_inspector(&self, inspector: Rc<dyn Inspector>) {
         self.shared.outbox.inspector.get_or_init(|| inspector);

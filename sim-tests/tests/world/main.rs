@@ -27,6 +27,7 @@ mod partitions;
 mod puppet;
 mod recovery;
 mod remote;
+mod request_counts;
 mod reservations;
 mod round_trips;
 mod routines;

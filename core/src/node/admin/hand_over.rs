@@ -5,19 +5,27 @@ use std::rc::Rc;
 use super::super::shared::Shared;
 use super::super::{leaders, moves};
 use super::call::{Reply, refused};
-use shardforge_base::id::ShardId;
+use shardforge_base::id::{NodeId, ShardId};
 
 /// Asks the leader of this shard to pass its leadership and its locks to another voter. The answer does not wait for the election.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct HandOver(pub ShardId);
+pub struct HandOver {
+    /// The shard.
+    pub shard: ShardId,
+    /// The next leader. `None` stands for any voter.
+    pub to: Option<NodeId>,
+}
 
 impl HandOver {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
         reply.answer_later(shared, async move |shared, _| {
-            let impossible = || refused(format!("this node cannot hand over {}", self.0));
-            let host = shared.host(self.0).ok_or_else(impossible)?;
+            let impossible = || refused(format!("this node cannot hand over {}", self.shard));
+            let host = shared.host(self.shard).ok_or_else(impossible)?;
             let mut voters = host.group.members().membership.voter_ids().into_iter();
-            let to = voters.find(|to| moves::is_fit(shared, &host, *to)).ok_or_else(impossible)?;
+            let is_wanted = |node: &NodeId| self.to.is_none_or(|to| to == *node);
+            let to = voters
+                .find(|to| is_wanted(to) && moves::is_fit(shared, &host, *to))
+                .ok_or_else(impossible)?;
             leaders::hand_over(shared, &host, to).await;
             Ok(())
         });

@@ -67,6 +67,8 @@ struct Asked {
 #[derive(Default)]
 pub(in super::super) struct PendingCalls {
     next: Cell<u64>,
+    /// The number of requests that were sent to peers, without the periodic ones.
+    pub(in super::super) sent: Cell<u64>,
     asked: RefCell<BTreeMap<u64, Asked>>,
     served: RefCell<Served>,
 }
@@ -275,6 +277,7 @@ impl ShardCalls for NodeCalls {
         }
         let id = shared.calls.number(&shared);
         shared.outbox.inspect(|inspector| inspector.asked(shared.me(), id));
+        shared.calls.sent.update(|count| count + u64::from(!request.body.is_periodic()));
         let (sender, receiver) = oneshot::channel();
         let asked = Asked { to, shard: request.shard, waiter: sender };
         shared.calls.asked.borrow_mut().insert(id, asked);

@@ -1,0 +1,258 @@
+#!/usr/bin/env python3
+"""Measures whether more nodes serve more. Each node gets an equal small share of a core, so that one machine suffices.
+
+    SHARDFORGE_BIN=… benches/macro/scale_out/throughput.py [--clusters 3x12,6x12] [--loads read,update,web,tpcc] [--quota 0.2] [--secs 6] [--min 1.6]
+
+A cluster is NODESxSHARDS. `6x1` has the default of one shard. `:spread` forces elections until the leaders are level, and
+`:home` connects all clients to the leader of s0. Otherwise the clients connect evenly, and the server places the leaders.
+
+The last line is the throughput of the last cluster to that of the first one, as the geometric mean of the loads.
+`bound` is the throughput at which the busiest node would use one core. With `--quota 0` the last line compares that.
+`used` is the share of its quota that the busiest node has used. Below 0.85, waits or other processes were the limit.
+
+It needs psql and pgbench. A quota needs the right to create cgroups. The data is in TMPDIR, best a file system in memory.
+"""
+
+import argparse
+import collections
+import contextlib
+import os
+import pathlib
+import re
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+HERE = pathlib.Path(__file__).resolve().parent
+os.environ.update(PGHOST="127.0.0.1", PGUSER="postgres", PGDATABASE="postgres", PGSSLMODE="disable", PGCONNECT_TIMEOUT="20")
+
+# `beside` is a statement that runs at the leader of s0 meanwhile.
+Case = collections.namedtuple("Case", "script flags beside")
+
+
+def with_more_warehouses(text):
+    """The simulator has 40 warehouses. The clients of six nodes would wait for each other there."""
+    return text.replace("(1, 40)", "(1, 240)")
+
+
+def read_cases():
+    cases = {}
+    for text in (HERE / "cases.sql").read_text().split("\n\n")[1:]:
+        title, script = text.split("\n", 1)
+        name, _, options = title.removeprefix("-- ").partition(" | ")
+        flags, _, beside = options.partition("beside: ")
+        cases[name] = Case(with_more_warehouses(script), tuple(flags.split()), beside)
+    return cases
+
+
+SCHEMA = with_more_warehouses((HERE / "schema.sql").read_text())
+CASES = read_cases()
+# The cases of each load have equal weights.
+LOADS = {
+    "read": ["point read"],
+    "update": ["update by key"],
+    "web": ["point read", "unique index look-up", "small join", "ORDER BY id LIMIT 20", "the same in a block"],
+    "tpcc": ["TPC-C new_order", "TPC-C payment"],
+}
+
+
+def until(condition, what, limit=180):
+    end = time.monotonic() + limit
+    while not condition():
+        if end < time.monotonic():
+            sys.exit(f"timeout: {what}")
+        time.sleep(0.3)
+
+
+class Cluster(contextlib.ExitStack):
+    """Real nodes with the numbers 1 to `count`. All its processes and files end with the block."""
+
+    def __init__(self, count, port):
+        super().__init__()
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+        self.numbers, self.port, self.nodes, self.groups = range(1, count + 1), port, {}, {}
+        self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.callback(lambda: [group.rmdir() for group in self.groups.values()])
+
+    def inside(self, node):
+        """The prefix of a command that runs beside a node."""
+        return []
+
+    def peer_port(self, node):
+        return self.port + 50 + node
+
+    def spawn(self, node, *arguments, **options):
+        environment = os.environ | {"PGPORT": str(self.port + node)}
+        process = self.enter_context(subprocess.Popen([*self.inside(node), *map(str, arguments)], env=environment, text=True, **options))
+        self.callback(process.kill)
+        return process
+
+    def sql(self, text, node=1, check=True):
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        process = self.spawn(node, "psql", "-XAtq", "-vON_ERROR_STOP=1", **pipes)
+        rows, errors = process.communicate(text, timeout=600)
+        if check and process.returncode:
+            sys.exit(errors)
+        return rows.strip()
+
+    def configure(self, more=""):
+        (self.folder / "new.toml").write_text(f"sql.cells = 1\nsql.auto_analyze = false\nsharding.initial_shard_count = {self.shards}\n{more}\n")
+        (self.folder / "new.toml").rename(self.folder / "node.toml")
+
+    def start(self, shards):
+        program, peers, self.shards = os.environ["SHARDFORGE_BIN"], [f"127.0.0.1:{self.peer_port(node)}" for node in self.numbers], shards
+        self.configure()
+        for node, peer in zip(self.numbers, peers):
+            role = ["--node-id", node, "--peer-addr", peer, "--join", ",".join(peers)] if peers[1:] else ["--single-node"]
+            files = ["--data", self.folder / f"n{node}", "--config", self.folder / "node.toml"]
+            ports = ["--sql-addr", f"127.0.0.1:{self.port + node}", "--http-addr", "off", "--api-addr", "off"]
+            with open(self.folder / f"n{node}.log", "w") as log:
+                self.nodes[node] = self.spawn(node, program, "start", "--insecure", *role, *files, *ports, stdout=log, stderr=log)
+            # The reserve for a full disk would take 256 MiB of each node.
+            reserve = self.folder / f"n{node}/system/reserve"
+            until(lambda: "system/reserve holds" in pathlib.Path(log.name).read_text(), f"the start of node {node}", 60)
+            os.truncate(reserve, 0)
+        if peers[1:]:
+            quiet = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
+            until(lambda: self.spawn(1, program, "init", "--peer-addr", peers[0], **quiet).wait() == 0, "init", 60)
+        self.settle()
+
+    def settle(self):
+        """Waits until each node answers, and neither replicas nor leaders have moved for five seconds."""
+        until(lambda: all(self.sql("select 1", node, check=False) for node in self.numbers), "the nodes answer")
+        moving = "select count(*) from shardforge_shards where is_moving or leader is null or (0 < shard and 3 < voters)"
+
+        def is_calm():
+            before = self.sql(moving, check=False), self.leaders()
+            time.sleep(5 if before[0] == "0" and self.numbers[1:] else 0)
+            return before == (self.sql(moving, check=False), self.leaders()) and before[0] == "0"
+
+        until(is_calm, "the placement settles")
+
+    def leaders(self):
+        """The node of each shard's last election. It reads the logs, because SQL waits while s0 has no leader."""
+        logs = "".join((self.folder / f"n{node}.log").read_text() for node in self.numbers)
+        found = [tuple(map(int, own)) for own in re.findall(r"s(\d+) is led by n(\d+) in term (\d+)", logs)]
+        return {shard: node for shard, node, _ in sorted(found, key=lambda own: own[2])}
+
+    def led(self):
+        return collections.Counter(node for shard, node in self.leaders().items() if shard)
+
+    def layout(self):
+        """The data shards that each node leads. A star marks the leader of s0."""
+        led, home = self.led(), self.leaders()[0]
+        return " ".join(f"{led[node]}{'*' * (node == home)}" for node in self.numbers)
+
+    def pin(self):
+        self.configure("sharding.leaders_follow_clients = false")
+        until(lambda: all(self.sql("show sharding.leaders_follow_clients", node) in ("off", "false") for node in self.numbers), "the setting")
+
+    def spread(self):
+        """No command moves a leader. So this pauses the node with most shards until others have taken its excess."""
+        self.pin()
+        fair = -(-self.shards // len(self.numbers))
+        for _ in range(25):
+            node, count = self.led().most_common(1)[0]
+            if count <= fair:
+                break
+            self.nodes[node].send_signal(signal.SIGSTOP)
+            end = time.monotonic() + 6
+            while (fair + count) // 2 < self.led()[node] and time.monotonic() < end:
+                time.sleep(0.005)
+            self.nodes[node].send_signal(signal.SIGCONT)
+            time.sleep(1)
+        self.settle()
+
+    def limit(self, cores):
+        """Gives each node a cgroup with this quota. Its weight lets the node reach the quota on a busy machine."""
+        root, period = pathlib.Path("/sys/fs/cgroup"), 20_000
+        files = {"cpu.max": f"{int(cores * period)} {period}", "cpu.weight": 1600}
+        if (root / "cpu/cpu.cfs_quota_us").exists():
+            root, files = root / "cpu", {"cpu.cfs_period_us": period, "cpu.cfs_quota_us": int(cores * period), "cpu.shares": 16384}
+        for node, process in self.nodes.items():
+            group = root / f"shardforge-scale-{process.pid}"
+            group.mkdir(exist_ok=True)
+            self.groups[node] = group
+            for name, value in (files | {"cgroup.procs": process.pid}).items():
+                (group / name).write_text(str(value))
+
+    def processor_seconds(self):
+        fields = [pathlib.Path(f"/proc/{process.pid}/stat").read_text().rsplit(")")[-1].split() for process in self.nodes.values()]
+        return [(int(own[11]) + int(own[12])) / os.sysconf("SC_CLK_TCK") for own in fields]
+
+
+Transaction = collections.namedtuple("Transaction", "number ms end")
+
+
+class Bench:
+    """A running pgbench."""
+
+    def __init__(self, cluster, node, scripts, *flags):
+        self.folder = pathlib.Path(tempfile.mkdtemp(dir=cluster.folder))
+        for number, script in enumerate(scripts):
+            (self.folder / f"{number}.sql").write_text(script + "\n")
+            flags += ("-f", f"{number}.sql")
+        self.process = cluster.spawn(node, "pgbench", "-nl", "-Mprepared", *flags, cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+    def finish(self, limit=180):
+        """Returns the transactions. One that has failed with 40001 or 40P01 has an infinite time."""
+        self.output = self.process.communicate(timeout=limit)[0]
+        if self.process.returncode:
+            sys.exit(self.output)
+        rows = [line.split() for log in self.folder.glob("pgbench_log.*") for line in log.read_text().splitlines()]
+        return [Transaction(int(row[1]), float(row[2].replace("failed", "inf")) / 1e3, int(row[4]) + int(row[5]) / 1e6) for row in rows]
+
+
+def measure(cluster, label, clients, flags):
+    """Runs pairs of a node and its scripts, prints a line, and returns the figure that is compared."""
+    # A transaction of TPC-C takes seconds here, and the first one of each client prepares 40 statements.
+    warm, secs = (seconds * (3 if "tpcc" in label else 1) for seconds in (flags.warm, flags.secs))
+    benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", warm + secs) for node, scripts in clients]
+    time.sleep(warm)
+    began, before = time.time(), cluster.processor_seconds()
+    time.sleep(secs)
+    ended, spent = time.time(), [now - then for now, then in zip(cluster.processor_seconds(), before)]
+    transactions = [own for bench in benches for own in bench.finish()]
+    failed = sum(own.ms == float("inf") for own in transactions)
+    count = max(1, sum(began <= own.end < ended and own.ms < float("inf") for own in transactions))
+    rate, bound, used = count / (ended - began), count / max(spent), max(spent) / (ended - began) / (flags.quota or 1)
+    shares = " ".join(f"{100 * own / sum(spent):.0f}" for own in spent)
+    print(f"{label:20} {rate:7.0f} {bound:7.0f} {1e6 * sum(spent) / count:8.0f} {1e6 / bound:10.0f} {used:5.2f} {failed:6}  {shares:18} {cluster.layout()}", flush=True)
+    return rate if flags.quota else bound
+
+
+def parse(description, defaults):
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    for flag, default in defaults.items():
+        parser.add_argument(f"--{flag}", type=type(default), default=default, help=f"default: {default}")
+    return parser.parse_args()
+
+
+def main():
+    flags = parse(__doc__, dict(clusters="3x12,6x12", loads=",".join(LOADS), quota=0.2, clients=16, warm=3, secs=6, port=31000, min=0.0))
+    names, loads, figures = flags.clusters.split(","), flags.loads.split(","), {}
+    print(f"{'cluster and load':20}     tps   bound  all, us busiest, us used failed  {'% of the time':18} leaders")
+    for name in names:
+        count, shards, mode = re.fullmatch(r"(\d+)x(\d+)(?::(spread|home))?", name).groups()
+        with Cluster(int(count), flags.port) as cluster:
+            cluster.start(int(shards))
+            cluster.sql(SCHEMA, cluster.leaders()[0])
+            if mode == "spread":
+                cluster.spread()
+            if flags.quota:
+                cluster.limit(flags.quota)
+            for load in loads:
+                scripts = [CASES[name].script for name in LOADS[load]]
+                clients = [(cluster.leaders()[0] if mode == "home" else node, scripts) for node in cluster.numbers]
+                figures[name, load] = measure(cluster, f"{name} {load}", clients, flags)
+    ratios = {load: figures[names[-1], load] / figures[names[0], load] for load in loads}
+    mean = statistics.geometric_mean(ratios.values())
+    print(f"{names[-1]} to {names[0]}:", *(f"{load} {ratio:.2f}," for load, ratio in ratios.items()), f"mean {mean:.2f}")
+    sys.exit(mean < flags.min)
+
+
+if __name__ == "__main__":
+    main()

@@ -102,6 +102,8 @@ pub(super) struct Leader {
     pub(super) oracle: Option<Oracle>,
     /// Occurs when the oracle's limit has been raised.
     pub(super) extending: Option<Event>,
+    /// Occurs when the running proposal of a topology has ended.
+    pub(super) storing_topology: Option<Event>,
     /// Occurs when the catalog change that delays other timestamps has been evaluated.
     pub(super) hold_over: Option<Event>,
     pub(super) catalog_changes: u64,
@@ -539,7 +541,12 @@ impl Replica {
             locks: self.inherited_locks(term),
             ..Leader::default()
         });
-        let events = [old.becoming_ready.take(), old.extending.take(), old.hold_over.take()];
+        let events = [
+            old.becoming_ready.take(),
+            old.extending.take(),
+            old.hold_over.take(),
+            old.storing_topology.take(),
+        ];
         events.into_iter().flatten().for_each(|event| event.set());
         for sender in old.locks.abandon() {
             let _ = sender.send(Err(self.not_leader()));

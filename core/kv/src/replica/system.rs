@@ -114,17 +114,43 @@ impl Replica {
         let revision = self.ports.machine.topology().map_or(0, |stored| stored.revision);
         match next.filter(|next| next.revision == revision + 1) {
             Some(next) => {
-                crate::mark!(TopologyProposed, SYSTEM_SHARD);
-                self.propose(term, Part::Topology(next.encode()), Tail::default()).await?;
-                let stored = self.ports.machine.topology();
-                if stored.is_some_and(|stored| ClusterVersion::TEST <= stored.version) {
-                    self.propose(term, Part::UpgradeTest, Tail::default()).await?;
-                }
+                self.store_topology(term, next).wait().await;
+                self.still(term)?;
             }
             None => self.confirm(term).await?,
         }
         let stored = self.ports.machine.topology();
         Ok(ShardResponse::Topology(stored.map(|stored| Box::new(Topology::clone(&stored)))))
+    }
+
+    /// Proposes a topology, unless a proposal is running. Only one of a revision can be stored, and the others would fill the log.
+    /// The returned event occurs when that proposal has ended, also after a failure.
+    fn store_topology(&self, term: u64, next: &Topology) -> Event {
+        if let Some(running) = &self.leader.borrow().storing_topology {
+            return running.clone();
+        }
+        let event = self.leader.borrow_mut().storing_topology.insert(Event::default()).clone();
+        crate::mark!(TopologyProposed, SYSTEM_SHARD);
+        if let Some(me) = self.me() {
+            self.ports
+                .clock
+                .spawn_detached(me.propose_topology(term, Part::Topology(next.encode())));
+        }
+        event
+    }
+
+    async fn propose_topology(self: Rc<Self>, term: u64, part: Part) {
+        // After a failure the callers get the stored topology, and try again.
+        let is_stored = self.propose(term, part, Tail::default()).await.is_ok();
+        let stored = self.ports.machine.topology().filter(|_| is_stored);
+        if stored.is_some_and(|stored| ClusterVersion::TEST <= stored.version) {
+            let _ = self.propose(term, Part::UpgradeTest, Tail::default()).await;
+        }
+        let mut leader = self.leader.borrow_mut();
+        let is_same_term = leader.term == term;
+        let event = leader.storing_topology.take_if(|_| is_same_term);
+        drop(leader);
+        event.inspect(Event::set);
     }
 
     /// Declares silent nodes dead and follows the clocks, until the term ends.

@@ -88,8 +88,13 @@ impl Transaction {
     /// Whether a request is for a table that the transaction has locked with ROW SHARE, and not for writes. Such a request may pass a
     /// fence, because the schema changes that run beside that mode keep all rows in their places.
     pub(super) fn only_locks_rows(&self, mut body: RequestBody) -> bool {
-        let held = body.locked_index().map(|index_ref| self.table_modes(index_ref.table));
-        held.and_then(|held| held.iter().last()) == Some(TableLockMode::RowShare)
+        // A cursor keeps its descriptor, although a later statement may have written to the table.
+        let is_of_query = matches!(&body, RequestBody::Lock(lock) if lock.target.only_reads())
+            || matches!(&body, RequestBody::Scan(scan) if scan.only_reads);
+        let Some(index_ref) = body.locked_index() else { return false };
+        let held = self.table_modes(index_ref.table);
+        held.contains(TableLockMode::RowShare)
+            && (is_of_query || held.iter().last() == Some(TableLockMode::RowShare))
     }
 
     /// Locks the table of a single statement that has not registered it, because the statement may now wait for a row. If the table is
@@ -486,7 +491,7 @@ impl Transaction {
         }
     }
 
-    /// Waits for the end of the transactions that have locked a table now. Takes no lock, so nobody waits for this one.
+    /// Waits for the end of the transactions that have locked a table now. Takes no lock, so no transaction waits for this one.
     ///
     /// # Errors
     ///

@@ -80,7 +80,8 @@ fn a_match_of_a_regular_expression_needs_no_allocation() {
         r"regexp_replace(#, '(a?)(a?)a', '\2', 'g')",
     ] {
         let sql = format!("select {}", call.replace('#', "repeat('a', 200000)"));
-        assert_eq!(attack("", &[simple(&sql)], limits).unwrap()[0].error, None, "{sql}");
+        let request = Request { is_long: true, ..simple(&sql) };
+        assert_eq!(attack("", &[request], limits).unwrap()[0].error, None, "{sql}");
     }
 }
 

@@ -177,8 +177,9 @@ pub(crate) async fn update(
             continue;
         }
         let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
-        let table = (&access, &keys[..]);
-        if let Err(error) = update_rows(plan, table, rows, &mut writer, &mut changed, run).await {
+        if let Err(error) =
+            update_rows(plan, &access, &keys, rows, &mut writer, &mut changed, run).await
+        {
             return Err(Box::pin(writer.first_error(error)).await);
         }
         writer.finish().await?;
@@ -187,16 +188,16 @@ pub(crate) async fn update(
 }
 
 /// Updates locked rows and adds them to `changed`. Each comes with the wider row that the assignments read.
-/// The table comes with the result of [`key_columns`].
+/// `keys` is the result of [`key_columns`].
 async fn update_rows(
     plan: &UpdatePlan,
-    table: (&Rc<TableAccess>, &[usize]),
+    access: &Rc<TableAccess>,
+    keys: &[usize],
     rows: Vec<WideRow>,
     writer: &mut TableWriter<'_>,
     changed: &mut Changed,
     run: &PlanState,
 ) -> Result<(), SqlError> {
-    let (access, keys) = table;
     let first = if let ChangeSource::Join(source) = &plan.source { source.first } else { 0 };
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {

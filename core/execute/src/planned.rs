@@ -8,7 +8,7 @@ use crate::coverage;
 use crate::evaluator::Evaluator;
 use crate::point::RowQuery;
 use crate::run::PlanState;
-use crate::table_uses::{is_brief, locks, named_locks};
+use crate::table_uses::{is_brief, locks, may_remove_referenced_keys, named_locks};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
 use shardforge_base::error::{ErrorCause, SqlError};
@@ -422,18 +422,7 @@ fn bind_and_optimize(
         }
     };
 
-    // Only a read of a table can make a statement run again, apart from a schema change.
-    let may_begin_early = is_simple
-        && names.volatility.get() <= Some('i')
-        && !names.reads_indirectly.get()
-        && !names.has_effects.get()
-        && (!names.draws_numbers.get()
-            || tables.len() == 1 && matches!(plan.root, PlanRoot::Insert(_)))
-        && plan.root.target().is_none_or(|table| {
-            table.triggers.is_empty()
-                && !table.has_parts()
-                && table.indexes.iter().all(super::blind::is_ordinary)
-        });
+    let may_begin_early = is_simple && names.may_run_twice(&plan.root, tables.len());
     let tables = locks(&plan, &tables, &facts.catalog);
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
@@ -487,6 +476,24 @@ struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
+    /// Whether a second run of a statement goes unnoticed, once its writes are undone. It has named so many tables.
+    fn may_run_twice(&self, root: &PlanRoot, table_count: usize) -> bool {
+        // The actions of foreign keys can reach the triggers of other tables.
+        let is_plain = |table: &Rc<TableDescriptor>| {
+            table.triggers.is_empty()
+                && !may_remove_referenced_keys(root, table, &self.facts.catalog)
+                && !table.has_parts()
+                && table.indexes.iter().all(super::blind::is_ordinary)
+        };
+        // Only a schema change makes an insert run again that reads no table.
+        let is_blind = table_count == 1 && matches!(root, PlanRoot::Insert(_));
+        self.volatility.get() <= Some('i')
+            && !self.reads_indirectly.get()
+            && !self.has_effects.get()
+            && (is_blind || !self.draws_numbers.get())
+            && root.target().is_none_or(is_plain)
+    }
+
     /// Returns `found` unchanged. Records each use of a table, and the name of the first view.
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {

@@ -164,6 +164,15 @@ fn add_scanned(scan: &TableScan, mut mode: TableLockMode, catalog: &Catalog, mod
 
 /// Whether a change can lead to a check or an action of a foreign key.
 fn has_key_events(root: &PlanRoot, table: &TableDescriptor, catalog: &Catalog) -> bool {
+    !table.foreign_keys.is_empty() || may_remove_referenced_keys(root, table, catalog)
+}
+
+/// Whether a change can delete or update a key to which a foreign key refers.
+pub(crate) fn may_remove_referenced_keys(
+    root: &PlanRoot,
+    table: &TableDescriptor,
+    catalog: &Catalog,
+) -> bool {
     let events = root.events();
     let is_changed = |id: &u16| {
         events.iter().any(|(event, values)| {
@@ -177,5 +186,5 @@ fn has_key_events(root: &PlanRoot, table: &TableDescriptor, catalog: &Catalog) -
     };
     let mut keys =
         catalog.references_to(table.oid).iter().map(|(child, at)| &child.foreign_keys[*at]);
-    !table.foreign_keys.is_empty() || keys.any(|key| key.referenced.iter().any(is_changed))
+    keys.any(|key| key.referenced.iter().any(is_changed))
 }

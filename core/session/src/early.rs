@@ -7,19 +7,27 @@ use crate::prepared::Work;
 use crate::run::{Completion, Request};
 use crate::session::Session;
 use shardforge_base::error::SqlError;
+use shardforge_execute::cursor::Cursor;
+use shardforge_kv::knob;
 use shardforge_kv::txn::early::EarlyOutcome;
+use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::transaction::OpenTransaction;
 
-/// A statement that is always outdated tries once in so many runs.
-const PAUSE_MAX: u8 = 64;
+/// How far a statement has come before its grant.
+enum Progress {
+    /// The rows of a query are in the buffer of the replies.
+    Sent(Completion),
+    /// A change is complete. Its cursor has the rows of RETURNING, which may not fit into that buffer.
+    Written(Box<Cursor>),
+}
 
 /// Keeps a statement from early runs if these are mostly outdated, for example because it reads a hot row.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyBackoff {
     /// The runs that wait for their timestamp after the next outdated one.
-    pause: Cell<u8>,
+    pause: Cell<u32>,
     /// The runs that remain of the present pause.
-    left: Cell<u8>,
+    left: Cell<u32>,
 }
 
 impl EarlyBackoff {
@@ -34,7 +42,7 @@ impl EarlyBackoff {
             EarlyOutcome::Confirmed => self.pause.set(pause / 2),
             EarlyOutcome::Outdated => {
                 self.left.set(pause);
-                self.pause.set(PAUSE_MAX.min(2 * pause + 1));
+                self.pause.set(knob::early_pause_max().min(2 * pause + 1));
             }
         }
     }
@@ -71,7 +79,9 @@ impl Session {
             _ => Self::guarded(&self.inbox, self.statement_expiry(), confirmed).await,
         };
         let mut undone = Ok(());
-        if outcome != Ok(EarlyOutcome::Confirmed) {
+        // The cursor of an outdated statement ends before its writes are undone.
+        let result = Some(result).filter(|_| outcome == Ok(EarlyOutcome::Confirmed));
+        if result.is_none() {
             assert!(self.replies.rewind(mark), "the rows of an early statement were sent");
             if savepoint < open.txn.savepoint_count() {
                 undone = open.txn.undo_writes(savepoint).await;
@@ -79,9 +89,15 @@ impl Session {
         }
         open.txn.release_savepoint(savepoint);
         undone?;
-        let outcome = outcome?;
-        prepared.backoff.note(outcome);
-        if outcome == EarlyOutcome::Confirmed { result.map(Some) } else { Ok(None) }
+        prepared.backoff.note(outcome?);
+        let Some((context, progress)) = result.transpose()? else { return Ok(None) };
+        let completion = match progress {
+            Progress::Sent(completion) => completion,
+            Progress::Written(mut cursor) => {
+                self.send_rows(&mut cursor, request.formats.as_ref(), 0).await?
+            }
+        };
+        self.conclude(&context).map(|()| Some(completion))
     }
 
     /// Plans and runs a statement that has begun early. Sets a savepoint if it writes.
@@ -89,15 +105,20 @@ impl Session {
         &mut self,
         request: &Request,
         open: &Rc<OpenTransaction>,
-    ) -> Result<Completion, SqlError> {
+    ) -> Result<(Rc<ExecContext>, Progress), SqlError> {
         self.open_transaction(request.autocommit).await?;
         let planned = self.current_plan(&request.prepared, &request.parameters, open).await?;
         if !planned.may_begin_early {
             open.txn.refuse_early()?;
         }
-        if planned.plan.root.target().is_some() {
+        let context = self.announce(request, &planned, open)?;
+        let progress = if planned.plan.root.target().is_some() {
             open.txn.set_savepoint();
-        }
-        self.run_planned(request, &planned, open).await
+            Progress::Written(Box::new(self.start(&planned, &context).await?))
+        } else {
+            let mut cursor = self.start(&planned, &context).await?;
+            Progress::Sent(self.send_rows(&mut cursor, request.formats.as_ref(), 0).await?)
+        };
+        Ok((context, progress))
     }
 }

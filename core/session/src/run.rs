@@ -229,12 +229,14 @@ impl Session {
         Rc::new(context)
     }
 
-    pub(crate) async fn run_planned(
+    /// Describes the result of a plan, and returns the context in which it runs.
+    #[inline]
+    pub(crate) fn announce(
         &mut self,
         request: &Request,
-        planned: &Rc<Planned>,
+        planned: &Planned,
         open: &Rc<OpenTransaction>,
-    ) -> Result<Completion, SqlError> {
+    ) -> Result<Rc<ExecContext>, SqlError> {
         request.check_parameters(planned)?;
         let context = self.context(open, &request.parameters);
         if request.formats.is_none()
@@ -243,6 +245,16 @@ impl Session {
             let described = planned.described.get_or_init(|| describe(fields, &Formats::All(0)));
             self.replies.push(ClientReply::RowDescription(Rc::clone(described)));
         }
+        Ok(context)
+    }
+
+    async fn run_planned(
+        &mut self,
+        request: &Request,
+        planned: &Rc<Planned>,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Completion, SqlError> {
+        let context = self.announce(request, planned, open)?;
         let mut cursor = self.start(planned, &context).await?;
         let completion = self.send_rows(&mut cursor, request.formats.as_ref(), 0).await?;
         self.conclude(&context)?;

@@ -108,7 +108,7 @@ fn reads_of_both_parents_are_checked_in_the_child() {
 fn a_merge_waits_for_spilled_transactions_and_later_ones_use_the_child() {
     let world = &mut two_shards(3, |cluster| {
         (cluster.config.spill_bytes, cluster.config.tuning.sql.prepared_transactions_max) =
-            (500, 10);
+            (1_000, 10);
     });
     let [early, late] = [2, 3].map(|machine| Puppet::at(world, machine));
     early.run(world, TABLE);

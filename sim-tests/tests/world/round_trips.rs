@@ -199,3 +199,16 @@ fn an_outdated_statement_writes_its_rows_once() {
     session.run(world, "COMMIT");
     assert_eq!(writer.ask(world, "SELECT id FROM log ORDER BY id"), "1,2");
 }
+
+#[test]
+fn an_early_insert_with_a_large_result_draws_each_number_once() {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    session.run(world, "SET default_transaction_isolation = 'read committed'");
+    session.run(world, "TABLE log");
+    session.ask(
+        world,
+        "INSERT INTO log (n) SELECT generate_series(1, 900) RETURNING repeat('x', 1000)",
+    );
+    assert_eq!(session.ask(world, "SELECT min(id), count(*) FROM log"), "1|900");
+}

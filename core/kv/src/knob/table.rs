@@ -284,6 +284,12 @@ knobs! {
     timestamp_timeout: Duration = 5_000, 400..=5_000, rounds 20;
     /// Time limit for the first timestamp of a new leader.
     timestamp_first_timeout: Duration = 400, 50..=2_000, rounds 4;
+    /// Requests to the oracle overlap from this round trip on. A nearer one serves more transactions if they share fewer requests.
+    oracle_far: Duration = 2, 0..=2;
+    /// The requests of a cell to the oracle that may overlap.
+    oracle_requests_max: u32 = 8, 1..=8;
+    /// A statement that is always outdated begins early once in so many runs.
+    early_pause_max: u32 = 64, 0..=4;
     /// An early statement with more requests begins again with its own timestamp.
     early_requests_max: usize = 128, 1..=8;
     /// How long the catalog version of a grant counts as the newest one, from the time of its request.

@@ -1,6 +1,6 @@
 //! Lets a statement at READ COMMITTED run while its timestamp is on the way. See `docs/decisions/1400-early-statements.md`.
 //!
-//! The statement reads at the newest timestamp that its cell knows. A leader serves such a read only if its keys have no later
+//! The statement reads at the newest timestamp that its cell has seen. A leader serves such a read only if its keys have no later
 //! write. So the snapshot contains each commit that was acknowledged before the statement began. The grant then confirms the
 //! catalog. Otherwise the statement is *outdated*, and its session runs it again with the granted timestamp.
 //!
@@ -10,7 +10,7 @@
 //! * No transaction commits at an early timestamp, because several statements share it.
 
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, Shared};
+use futures_util::future::LocalBoxFuture;
 
 use super::error::TxnError;
 use super::transaction::{State, Transaction};
@@ -23,7 +23,7 @@ use shardforge_base::timestamp::Timestamp;
 pub(super) struct EarlyStatement {
     /// Its timestamp, and the catalog version that it assumes.
     assumed: Grant,
-    grant: Shared<LocalBoxFuture<'static, Result<Grant, TxnError>>>,
+    grant: LocalBoxFuture<'static, Result<Grant, TxnError>>,
     requests: usize,
     is_outdated: bool,
 }
@@ -66,8 +66,7 @@ impl Transaction {
         let assumed = Grant { first, catalog_version };
         drop(state);
 
-        let grant =
-            source.oracle.request_grant(Timestamp::ZERO, source.deadline()).boxed_local().shared();
+        let grant = source.oracle.request_grant(Timestamp::ZERO, source.deadline()).boxed_local();
         let early = EarlyStatement { assumed, grant, requests: 0, is_outdated: false };
         self.state.borrow_mut().early = Some(Box::new(early));
         self.begin_ahead(assumed, None);
@@ -123,21 +122,6 @@ impl Transaction {
         let Some(early) = &mut state.early else { return Ok(()) };
         early.is_outdated = true;
         Err(TxnError::Changed)
-    }
-
-    /// Waits for the grant of an early statement. Fails as [`Self::refuse_early`] if the catalog has changed.
-    pub(super) async fn confirm_early_catalog(&self) -> Result<(), TxnError> {
-        let state = self.state.borrow();
-        let early = state.early.as_ref().map(|early| (early.grant.clone(), early.assumed));
-        drop(state);
-        match early {
-            Some((grant, assumed))
-                if grant.clone().await?.catalog_version != assumed.catalog_version =>
-            {
-                self.refuse_early()
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Returns a request with the check that it needs at an early timestamp.

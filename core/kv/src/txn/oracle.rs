@@ -20,11 +20,6 @@ use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
-/// Requests overlap from this round trip on. A nearer oracle serves more transactions if they share fewer requests.
-const FAR: Duration = Duration::from_millis(2);
-/// The requests that may overlap.
-const REQUESTS_MAX: u32 = 8;
-
 type Granted = Result<Grant, TxnError>;
 /// Waiting callers, each with its lowest acceptable timestamp.
 type Waiting = Vec<(Timestamp, oneshot::Sender<Granted>)>;
@@ -32,7 +27,7 @@ type Waiting = Vec<(Timestamp, oneshot::Sender<Granted>)>;
 #[derive(Default)]
 struct State {
     /// The tasks that send requests.
-    requests: usize,
+    requests: u32,
     /// Whether one of them has not taken its first callers yet.
     is_next_planned: bool,
     waiting: Waiting,
@@ -82,7 +77,7 @@ impl OracleClient {
             let state = &mut *self.state.borrow_mut();
             state.waiting.push((at_least, sender));
             let pause = self.pause_before_request(state);
-            state.requests += usize::from(pause.is_some());
+            state.requests += u32::from(pause.is_some());
             state.is_next_planned |= pause.is_some();
             pause
         };
@@ -100,11 +95,12 @@ impl OracleClient {
     /// Returns when a further request starts, or `None` if a new caller must wait for one that is planned or in progress.
     fn pause_before_request(&self, state: &State) -> Option<Duration> {
         let round_trip = self.round_trip.get();
+        let requests_max = knob::oracle_requests_max();
         match state.requests {
             _ if state.is_next_planned => None,
             0 => Some(Duration::ZERO),
-            count if count < REQUESTS_MAX as usize && FAR <= round_trip => {
-                Some(round_trip / REQUESTS_MAX)
+            count if count < requests_max && knob::oracle_far() <= round_trip => {
+                Some(round_trip / requests_max)
             }
             _ => None, // a response follows soon
         }
@@ -173,9 +169,9 @@ impl OracleClient {
             let granted =
                 self.request(TimestampBody { count, at_least, hold: None }, deadline).await;
             for (number, (_, sender)) in (0u64..).zip(batch) {
-                let own =
+                let numbered =
                     |grant: Grant| Grant { first: Timestamp(grant.first.0 + number), ..grant };
-                let _ = sender.send(granted.clone().map(own));
+                let _ = sender.send(granted.clone().map(numbered));
             }
         }
     }

@@ -104,10 +104,6 @@ impl Transaction {
     pub async fn view_newest(&self) -> Result<NewestView<'_>, TxnError> {
         self.timestamp().await?;
         let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
-        // The actions of foreign keys can fire triggers, which must not run twice.
-        if self.state.borrow().early.is_some() {
-            Box::pin(self.confirm_early_catalog()).await?;
-        }
         let mut state = self.state.borrow_mut();
         state.locked_floor = state.locked_floor.max(grant.first);
         let at = std::mem::replace(&mut state.at, grant.first);

@@ -512,8 +512,9 @@ impl Transaction {
         lock: RowLockMode,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
-        let mut rows = Vec::with_capacity(keys.len());
+        let mut rows = Vec::new();
         if lock.mode != LockMode::None && !self.state.borrow().hides(index_ref, command) {
+            rows.reserve(keys.len());
             let target = LockTarget::Row {
                 only_reads: lock.only_reads,
                 is_fixed: true,
@@ -545,7 +546,11 @@ impl Transaction {
         }
         if rows.len() < keys.len() {
             let plain = Locking { mode: LockMode::None, wait: LockWait::No };
-            rows.extend(self.read_routed(index_ref, &keys[rows.len()..], plain, command).await?);
+            let rest = self.read_routed(index_ref, &keys[rows.len()..], plain, command).await?;
+            if rows.is_empty() {
+                return Ok(rest);
+            }
+            rows.extend(rest);
         }
         Ok(rows)
     }

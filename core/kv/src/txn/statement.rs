@@ -521,11 +521,11 @@ impl Transaction {
                 index_ref.version = u32::MAX;
             }
             // A write after the first slice is concurrent with the statement.
-            if !has_waited {
+            if !has_waited && self.state.borrow().early.is_some() {
                 request = self.checked(request)?;
             }
             let sent = self.source.router.send(shard, request, Repeat::Freely, deadline).await;
-            has_waited |= sent == Err(SendError::Refused(ReplicaError::StillWaiting));
+            has_waited |= matches!(sent, Err(SendError::Refused(ReplicaError::StillWaiting)));
             match sent {
                 Err(SendError::Refused(ReplicaError::Outdated)) => {
                     break self.refuse_early().and(Err(TxnError::Changed));

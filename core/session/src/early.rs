@@ -7,6 +7,7 @@ use crate::prepared::Work;
 use crate::run::{Completion, Request};
 use crate::session::Session;
 use shardforge_base::error::SqlError;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::cursor::Cursor;
 use shardforge_kv::knob;
 use shardforge_kv::txn::early::EarlyOutcome;
@@ -85,6 +86,8 @@ impl Session {
             assert!(self.replies.rewind(mark), "the rows of an early statement were sent");
             if savepoint < open.txn.savepoint_count() {
                 undone = open.txn.undo_writes(savepoint).await;
+                // The next run may find a new row that it must lock before these.
+                open.txn.release_locks(savepoint).await;
             }
         }
         open.txn.release_savepoint(savepoint);
@@ -100,7 +103,7 @@ impl Session {
         self.conclude(&context).map(|()| Some(completion))
     }
 
-    /// Plans and runs a statement that has begun early. Sets a savepoint if it writes.
+    /// Plans and runs a statement that has begun early. Sets a savepoint if it may lock rows.
     async fn try_early(
         &mut self,
         request: &Request,
@@ -112,8 +115,10 @@ impl Session {
             open.txn.refuse_early()?;
         }
         let context = self.announce(request, &planned, open)?;
-        let progress = if planned.plan.root.target().is_some() {
+        if planned.tables.iter().any(|(_, mode)| TableLockMode::AccessShare < *mode) {
             open.txn.set_savepoint();
+        }
+        let progress = if planned.plan.root.target().is_some() {
             Progress::Written(Box::new(self.start(&planned, &context).await?))
         } else {
             let mut cursor = self.start(&planned, &context).await?;

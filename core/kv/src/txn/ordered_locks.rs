@@ -167,10 +167,15 @@ impl Transaction {
         let wait = if may_wait { scope.wait } else { LockWait::No };
         let asked = groups.iter().map(|group| self.ask_group(locks, group, point, wait));
         let mut answers = vec![None; locks.len()];
+        let mut failure = None;
         for (group, result) in groups.iter().zip(join_all(asked).await) {
             let given = match result {
                 Err(TxnError::LockTimeout) if !may_wait => Vec::new(),
-                given => given?,
+                Err(error) => {
+                    failure.get_or_insert(error);
+                    Vec::new()
+                }
+                Ok(given) => given,
             };
             group
                 .places
@@ -180,9 +185,10 @@ impl Transaction {
         }
 
         // Use the answers up to the first key without one, and give back the locks behind it.
+        // After a failure all are given back, because the statement may run again and wait for an earlier key.
         let mut outcomes = Vec::with_capacity(locks.len());
         let mut surplus = Surplus::new();
-        let mut is_open = true;
+        let mut is_open = failure.is_none();
         for ((lock, own_outcome), answer) in locks.iter().zip(own_outcomes).zip(answers) {
             match (own_outcome, answer) {
                 (Some(own_outcome), None) if is_open && !self.needs_upgrade(lock) => {
@@ -203,7 +209,7 @@ impl Transaction {
         if !surplus.is_empty() {
             Box::pin(self.give_back(surplus)).await;
         }
-        Ok(outcomes)
+        failure.map_or(Ok(outcomes), Err)
     }
 
     /// Returns the outcomes for the keys that the transaction has written itself, and the requests for the others.

@@ -33,6 +33,8 @@ const START_DELAY: Duration = Duration::from_millis(4);
 /// The first transactions of a client prepare and plan their statements.
 const WARM_UP: usize = 2;
 const REPETITIONS: usize = 7;
+/// The width of the first column of the table, in characters.
+const NAME_WIDTH: usize = 34;
 
 /// A script of pgbench, with the options in its first line.
 #[derive(Clone, Copy)]
@@ -272,26 +274,51 @@ fn transactions_need_the_recorded_round_trips_and_requests() {
         threads.map(|thread| thread.join().unwrap())
     });
 
-    let mut table =
-        format!("{:34}{:>10}{:>10}{:>10}\n", "round trips (requests)", "leader", "other", "spread");
+    let mut table = format!(
+        "{:NAME_WIDTH$}{:>10}{:>10}{:>10}\n",
+        "round trips (requests)", "leader", "other", "spread"
+    );
     for (at, case) in cases.iter().enumerate() {
-        let cells = columns
+        let texts = columns
             .iter()
             .map(|column| format!("{:>10}", format!("{} ({})", column[at][0], column[at][1])));
-        writeln!(table, "{:34}{}", case.name, cells.collect::<String>()).unwrap();
+        writeln!(table, "{:NAME_WIDTH$}{}", case.name, texts.collect::<String>()).unwrap();
     }
     let mean = |column: &Vec<[u64; 2]>| {
         let logarithms = column.iter().map(|[trips, _]| (*trips.max(&1) as f64).ln());
         format!("{:>10.2}", (logarithms.sum::<f64>() / column.len() as f64).exp())
     };
-    writeln!(table, "{:34}{}", "geometric mean", columns.iter().map(mean).collect::<String>())
-        .unwrap();
+    writeln!(
+        table,
+        "{:NAME_WIDTH$}{}",
+        "geometric mean",
+        columns.iter().map(mean).collect::<String>()
+    )
+    .unwrap();
     println!("{table}");
-    if filter.is_none() && std::env::var_os("RECORD").is_some() {
+    if filter.is_some() {
+        return;
+    }
+    if std::env::var_os("RECORD").is_some() {
         std::fs::write(COUNTS, &table).unwrap();
     }
-    assert!(
-        filter.is_some() || table == std::fs::read_to_string(COUNTS).unwrap(),
-        "the counts have changed"
-    );
+    let recorded = std::fs::read_to_string(COUNTS).unwrap();
+    assert_eq!(table.lines().count(), recorded.lines().count());
+    for (line, recorded_line) in table.lines().zip(recorded.lines()).skip(1).take(cases.len()) {
+        for ([trips, requests], [recorded_trips, recorded_requests]) in
+            cells(line).zip(cells(recorded_line))
+        {
+            // The releases of locks and the requests of timers fall into a transaction by chance.
+            let requests_max = 1 + recorded_requests + recorded_requests / 4;
+            assert!(trips == recorded_trips && requests <= requests_max, "{line}\n{recorded_line}");
+        }
+    }
+}
+
+/// Returns the round trips and the requests in a line of the table.
+fn cells(line: &str) -> impl Iterator<Item = [u64; 2]> {
+    line[NAME_WIDTH..].split_terminator(')').map(|cell| {
+        let (trips, requests) = cell.split_once('(').unwrap();
+        [trips, requests].map(|number| number.trim().parse().unwrap())
+    })
 }

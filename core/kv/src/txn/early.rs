@@ -59,10 +59,8 @@ impl Transaction {
             && !self.is_stale
             && self.active().is_ok();
         let state = self.state.borrow();
-        let first = known.first.max(state.at);
-        // The node keeps old versions only for its running transactions.
-        let is_kept = state.start != Timestamp::ZERO || source.read_times.lowest_new() <= first;
-        if !is_possible || !is_kept || state.ahead.is_some() || !state.spill.shards.is_empty() {
+        let first = known.first.max(state.at).max(source.read_times.lowest_new());
+        if !is_possible || state.ahead.is_some() || !state.spill.shards.is_empty() {
             return false;
         }
         let assumed = Grant { first, catalog_version };

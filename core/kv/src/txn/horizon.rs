@@ -19,7 +19,7 @@ const REPORTS_PAUSE: Duration = Duration::from_millis(50);
 /// The lowest timestamps of a cell's running transactions.
 #[derive(Debug, Default)]
 pub(super) struct ReadTimes {
-    /// A granted timestamp that this node has received. Transactions that begin from now on read above it.
+    /// The timestamp below a granted one that this node has received. Transactions that begin from now on read above it.
     granted: Cell<Timestamp>,
     /// Each running transaction reads above its timestamp.
     running: RefCell<BTreeMap<TxnId, Timestamp>>,
@@ -40,7 +40,7 @@ impl ReadTimes {
         self.running.borrow_mut().insert(txn, at.previous());
     }
 
-    /// Returns the lowest timestamp at which a new transaction may read.
+    /// Returns the lowest timestamp at which a new transaction may read. The oracle has granted it.
     pub(super) fn lowest_new(&self) -> Timestamp {
         self.granted.get().next()
     }
@@ -78,7 +78,7 @@ impl TxnSource {
         match self.ask(SYSTEM_SHARD, RequestBody::Horizon(body)).await? {
             ShardResponse::Horizon(horizon) => {
                 let granted = &self.read_times.granted;
-                granted.set(granted.get().max(horizon.granted));
+                granted.set(granted.get().max(horizon.granted.previous()));
                 Ok(horizon)
             }
             other => Err(unexpected(&other)),

@@ -62,6 +62,7 @@ def draw_schema_change(draw):
         partition = rng.choice(list(table.partitions))
         return rng.choice((
             f"{alter} detach partition {partition}",
+            f"{alter} detach partition {partition} concurrently",
             f"create index on {partition} (v)",
             f"drop table {partition}",
         ))

@@ -189,6 +189,24 @@ fn member(catalog: &Catalog, database: u32, oid: u32) -> Option<ObjectAddress> {
     }
 }
 
+/// Excludes a DROP of an object, and its addition to another extension. Returns its OID and the number of its part.
+async fn lock_member(
+    target: &CommentTarget,
+    context: &ExecContext,
+) -> Result<(u32, u32), SqlError> {
+    let mut locked = None;
+    // After a wait, the name may belong to another object.
+    for _ in 0..lock::BINDS_MAX {
+        let (_, oid, part) = comment::locate(target, &*context.open.catalog().await?, context)?;
+        if locked.replace(oid) == Some(oid) {
+            return Ok((oid, part));
+        }
+        object_locks::exclude_references(context, &[oid]).await?;
+        lock::see_dependents(context).await?;
+    }
+    Err(lock::changed_too_often())
+}
+
 /// Adds or removes a member. The role must own it.
 async fn change_member(
     extension: &mut ExtensionDescriptor,
@@ -196,15 +214,11 @@ async fn change_member(
     adds: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (_, oid, _) = comment::locate(target, &*context.open.catalog().await?, context)?;
-    // The lock excludes a DROP of the object, and its addition to another extension.
-    object_locks::exclude_references(context, &[oid]).await?;
-    lock::see_dependents(context).await?;
+    let (oid, part) = lock_member(target, context).await?;
 
-    // Find the object again in the newest catalog. Only a whole object can be a member.
+    // Only a whole object can be a member.
     let catalog = context.open.catalog().await?;
     let database = extension.database;
-    let (_, oid, part) = comment::locate(target, &catalog, context)?;
     let Some(object) = member(&catalog, database, oid).filter(|_| part == 0) else {
         let message = "cannot add an object of this type to an extension";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));

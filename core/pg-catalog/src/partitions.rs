@@ -32,14 +32,11 @@ pub(crate) fn inherits(source: &Source<'_>) -> impl Iterator<Item = Row> {
         parents.map(move |(parent, number)| (table.oid, parent.oid, number)).chain(of_indexes)
     });
     let line = move |(child, parent, number)| {
-        source
-            .line()
-            .oid("inhrelid", child)
-            .oid("inhparent", parent)
-            .int4("inhseqno", number)
-            .done()
+        source.line().oid("inhrelid", child).oid("inhparent", parent).int4("inhseqno", number)
     };
-    links.map(line)
+    let pending = source.tables().filter_map(|table| Some((table.oid, table.former_parent()?, 1)));
+    let pending = pending.map(move |link| line(link).bool("inhdetachpending", true).done());
+    links.map(move |link| line(link).done()).chain(pending)
 }
 
 /// `pg_partitioned_table`.
@@ -133,7 +130,10 @@ fn key_texts(
 }
 
 /// `pg_class.relpartbound`.
-pub(crate) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
+pub fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
+    if let Some(pending) = &part.detaching {
+        return Some(Datum::text(&pending.bound));
+    }
     let table = catalog.parent_of(part)?;
     let partitioning = table.partitioning.as_ref()?;
     let shown = |at: usize, value: &Datum| {

@@ -20,7 +20,7 @@ use shardforge_base::identifier::quote_ident;
 use shardforge_base::time::Wall;
 use shardforge_ddl::common::job_attempts::JobId;
 use shardforge_ddl::index::index_job::{IndexJob, give_up};
-use shardforge_ddl::table::table_job;
+use shardforge_ddl::table::{detach, table_job};
 use shardforge_kv::knob;
 use shardforge_parser::ast::IsolationLevel;
 use shardforge_pg_catalog::replication::upkeep::SlotUpkeep;
@@ -64,6 +64,11 @@ impl Session {
             return Err(error);
         }
         Ok(())
+    }
+
+    /// Runs the second transaction of DETACH CONCURRENTLY. After an error the detach stays pending, as in PostgreSQL.
+    pub(crate) async fn complete_detach(&mut self, part: u32) -> Result<(), SqlError> {
+        self.job_step(Duration::ZERO, async |context| detach::complete(part, context).await).await
     }
 
     /// Whether [`Instance::resume`] decides on a job after this error. No client receives the error then, so it needs an alarm.

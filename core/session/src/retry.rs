@@ -69,7 +69,11 @@ impl Session {
                 open.txn.release_savepoint(savepoint);
             }
             let indexes = self.objects.index_jobs.take();
+            let detached = self.objects.pending_detach.take();
             let error = match result {
+                Ok(completion) if let Some(part) = detached => {
+                    return Box::pin(self.complete_detach(part)).await.map(|()| completion);
+                }
                 Ok(completion) if !indexes.is_empty() => {
                     return Box::pin(self.run_index_jobs(indexes)).await.map(|()| completion);
                 }

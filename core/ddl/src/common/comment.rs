@@ -7,7 +7,6 @@ use crate::security::{authorizer, policy};
 use crate::table::statistics;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::table_lock::TableLockMode;
-use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
 use shardforge_pg_catalog::EXTENSIONS;
 use shardforge_planner::catalog::address::class;
@@ -120,7 +119,7 @@ async fn locate_locked(
         }
         super::lock::see_dependents(context).await?;
     }
-    Err(TxnError::Serialization("other transactions changed the object too often").into())
+    Err(crate::common::lock::changed_too_often())
 }
 
 /// Returns the system table and the number of an object.

@@ -18,7 +18,6 @@ use crate::table::{alter_view, columns, foreign_key, partition};
 use crate::types::alter_composite::change_field;
 use crate::types::alter_domain;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{AttributeChange, DomainChange, Name, ObjectName};
 use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
@@ -87,7 +86,7 @@ pub(crate) async fn drop_objects(
         }
         return Ok(());
     }
-    Err(TxnError::Serialization("other transactions changed the object too often").into())
+    Err(lock::changed_too_often())
 }
 
 /// Locks the tables among `roots`, each after its partitioned table. Returns whether other objects depend on them afterwards.

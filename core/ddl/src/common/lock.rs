@@ -45,6 +45,11 @@ pub(crate) const BINDS_MAX: usize = 64;
 /// The work of locking an object and looking it up again, in rows. A statement may name very many objects.
 pub(crate) const LOOKUP_ROWS: usize = 250;
 
+/// The error after [`BINDS_MAX`] lookups.
+pub(crate) fn changed_too_often() -> SqlError {
+    TxnError::Serialization("other transactions changed the object too often").into()
+}
+
 /// An object that a schema change can lock.
 pub(crate) trait Lockable: Descriptor {
     /// Returns the object as a table, if it is one.
@@ -168,7 +173,7 @@ pub(crate) async fn bind_beside_events<D: Lockable>(
                 .collect());
         }
     }
-    Err(TxnError::Serialization("other transactions changed the object too often").into())
+    Err(changed_too_often())
 }
 
 /// Begins a schema change, and locks relations in a mode.

@@ -8,7 +8,6 @@ use crate::common::object_locks;
 use crate::routine::routine_rules;
 use shardforge_base::error::SqlError;
 use shardforge_execute::planned::PlanFacts;
-use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::bind::body_references;
 use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::objects::ViewUse;
@@ -33,7 +32,7 @@ pub(crate) async fn resolve(
             return Ok(());
         }
     }
-    Err(TxnError::Serialization("other transactions changed the object too often").into())
+    Err(crate::common::lock::changed_too_often())
 }
 
 /// Returns the OIDs and names of the routines whose bodies use a column of a relation. Without a column, any field of a type counts.

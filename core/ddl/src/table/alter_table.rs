@@ -11,6 +11,7 @@ use crate::routine::trigger;
 use crate::security::policy;
 use crate::table::change::{TableChange, owned_sequences};
 use crate::table::columns::{add_column, drop_column, drop_key};
+use crate::table::detach;
 use crate::table::draft::Draft;
 use crate::table::{
     alter_column, foreign_key, inheritance, partition, sequence, storage_options, typed_table,
@@ -58,8 +59,15 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
             ));
         }
         (None, _) if alter.if_exists => {}
-        (_, [action @ (AlterTableAction::Attach(..) | AlterTableAction::Detach { .. })]) => {
-            return Box::pin(partition::alter(&alter.name, action, context)).await;
+        (_, [AlterTableAction::Attach(name, bound)]) => {
+            return Box::pin(partition::attach_named([&alter.name, name], bound, context)).await;
+        }
+        (_, [AlterTableAction::Detach { name, concurrently, finalize }]) => {
+            let names = [&alter.name, name];
+            return match finalize {
+                true => Box::pin(detach::finalize(names, context)).await,
+                false => Box::pin(detach::detach(names, *concurrently, context)).await,
+            };
         }
         (Some(Relation::Table(table)), actions)
             if trigger::switches_nothing(actions, table, &*context.catalog()?) =>
@@ -94,6 +102,7 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         names::skipped(context, &alter.name);
         return Ok(());
     };
+    detach::check_complete(&locked.value)?;
     for part in context.open.catalog().await?.partition_tree(&locked.value) {
         check_no_cursor(context, part, "ALTER TABLE")?;
     }

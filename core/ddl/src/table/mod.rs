@@ -10,6 +10,7 @@ pub(crate) mod check;
 pub(crate) mod columns;
 pub(crate) mod create_sequence;
 pub(crate) mod create_table;
+pub mod detach;
 pub(crate) mod draft;
 pub(crate) mod foreign_key;
 pub(crate) mod inherit;

@@ -1,4 +1,4 @@
-//! Attaches and detaches partitions. No row moves, and only ATTACH reads rows.
+//! Attaches partitions. No row moves.
 //!
 //! # Invariants
 //!
@@ -7,23 +7,18 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
 
 use crate::common::{lock, names};
 use crate::table::backfill::Rows;
 use crate::table::change::TableChange;
-use crate::table::check::CheckDraft;
 use crate::table::{foreign_key, inherit, new_version, partition_bound, partition_rules};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::constraints;
-use shardforge_execute::foreign_key::settle_table;
 use shardforge_execute::partition::{access_in, is_within};
 use shardforge_execute::planned::PlanFacts;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::LockWait;
-use shardforge_parser::ast::{self, AlterTableAction, ObjectName, PartitionBound};
-use shardforge_pg_catalog::constraint_text;
+use shardforge_parser::ast::{self, ObjectName, PartitionBound};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -33,12 +28,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// The lock of a table that gets a partition. The callers that need a stronger one have taken it.
-const PARENT_MODE: TableLockMode = TableLockMode::ShareUpdateExclusive;
-
-/// How long DETACH CONCURRENTLY delays the other transactions at its first attempt.
-const FIRST_QUEUE_TIME: Duration = Duration::from_millis(50);
-/// The last one of these attempts queues for about a minute.
-const SHORT_QUEUE_ATTEMPTS: u32 = 11;
+pub(super) const PARENT_MODE: TableLockMode = TableLockMode::ShareUpdateExclusive;
 
 /// Locks a table again after a change of this statement.
 pub(crate) async fn lock_again(
@@ -48,7 +38,7 @@ pub(crate) async fn lock_again(
     lock_in(TableLockMode::AccessExclusive, oid, context).await
 }
 
-async fn lock_in(
+pub(super) async fn lock_in(
     mode: TableLockMode,
     oid: u32,
     context: &ExecContext,
@@ -72,107 +62,15 @@ async fn change_parts(
     new_version::replace(context, &locked, &new).await
 }
 
-/// ATTACH PARTITION and DETACH PARTITION.
-pub(crate) async fn alter(
-    table: &ObjectName,
-    action: &AlterTableAction,
+/// ATTACH PARTITION.
+pub(crate) async fn attach_named(
+    [table, name]: [&ObjectName; 2],
+    bound: &ast::WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    if let AlterTableAction::Detach { name, concurrently: true, .. } = action {
-        lock_between_users([table, name], context).await?;
-    }
-    let is_attach = matches!(action, AlterTableAction::Attach(..));
-    let mode = if is_attach { PARENT_MODE } else { TableLockMode::AccessExclusive };
-    let parent = lock::named_table_in(context, table, mode).await?.value;
-    let unready =
-        |message: &str| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    match action {
-        AlterTableAction::Attach(name, bound) => {
-            attach([parent.oid, lock::named_table(context, name).await?.value.oid], bound, context)
-                .await
-        }
-        // DETACH is one transaction, so none is ever pending.
-        AlterTableAction::Detach { name, finalize: true, .. } => {
-            let part = names::table(context, &*context.open.catalog().await?, name)?;
-            Err(unready(&format!("cannot complete detaching partition \"{}\"", part.name))
-                .detail("There's no pending concurrent detach."))
-        }
-        AlterTableAction::Detach { concurrently: true, .. }
-            if parent.routing().and_then(Partitioning::default_part).is_some() =>
-        {
-            Err(unready("cannot detach partitions concurrently when a default partition exists"))
-        }
-        AlterTableAction::Detach { name, concurrently, .. } => {
-            detach(parent, name, *concurrently, context).await
-        }
-        _ => unreachable!("the caller passes no other action"),
-    }
-}
-
-/// Locks tables exclusively for DETACH CONCURRENTLY. It waits for their open transactions outside the queue, so new ones go on.
-/// Then it queues for a short time. If these have not ended by then, it repeats both steps and queues twice as long.
-async fn lock_between_users(
-    names: [&ObjectName; 2],
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    let open = &context.open;
-    let catalog = open.catalog().await?;
-    let mut tables = Vec::new();
-    for name in names {
-        tables.push(names::table(context, &catalog, name)?);
-    }
-    // The caller reports a table that is no partition. The role may not lock that one.
-    if tables[1].parent.as_ref().is_none_or(|link| link.oid != tables[0].oid) {
-        return Ok(());
-    }
-    for attempt in 0..SHORT_QUEUE_ATTEMPTS {
-        for table in &tables {
-            open.txn.await_users(table.id, context.facts.wait).await?;
-        }
-        let wait = LockWait::Timeout(FIRST_QUEUE_TIME * (1 << attempt));
-        let savepoint = open.set_inner_savepoint();
-        let locked = async {
-            for table in &tables {
-                open.txn.take_table_lock(table.id, TableLockMode::AccessExclusive, wait).await?;
-            }
-            Ok(())
-        };
-        let locked = locked.await;
-        if locked != Err(TxnError::LockTimeout) {
-            open.release_inner_savepoint(savepoint);
-            return Ok(locked?);
-        }
-        open.roll_back_to(savepoint.number, &context.services).await?;
-        open.release_inner_savepoint(savepoint);
-    }
-    Ok(()) // the caller queues as a plain DETACH does
-}
-
-/// Gives a partition a CHECK constraint for its bounds, unless it has one or they contain a hash.
-async fn keep_bounds(change: &mut TableChange<'_>) -> Result<(), SqlError> {
-    let context = change.context;
-    let part = Rc::clone(&change.old.value);
-    let catalog = context.open.catalog().await?;
-    let has_hash = catalog
-        .ancestors(&part)
-        .skip(1)
-        .flat_map(|ancestor| ancestor.routing())
-        .any(|partitioning| partitioning.strategy == ast::PartitionStrategy::Hash);
-    let text = constraint_text(context, &catalog, &part)
-        .filter(|_| !has_hash && !is_bound_implied(&part, &catalog, context));
-    let Some(text) = text.as_ref().and_then(Datum::as_str) else { return Ok(()) };
-    let condition = ast::SourceExpr {
-        expr: shardforge_parser::parse_expression(text)?,
-        text: text.to_owned(),
-        position: 1,
-    };
-    let draft = CheckDraft::new(
-        None,
-        &ast::CheckClause { condition, no_inherit: false, not_valid: false },
-        0,
-    );
-    change.new.checks.push(draft.describe(context.new_number().await?, &part, context)?);
-    Ok(())
+    let parent = lock::named_table_in(context, table, PARENT_MODE).await?.value;
+    let part = lock::named_table(context, name).await?.value;
+    attach([parent.oid, part.oid], bound, context).await
 }
 
 /// Makes a locked table a partition of another one.
@@ -271,7 +169,11 @@ async fn check_rows(
 }
 
 /// Whether the CHECK constraints of a partition imply its bounds. Only those count that cannot be null.
-fn is_bound_implied(table: &Rc<TableDescriptor>, catalog: &Catalog, context: &ExecContext) -> bool {
+pub(super) fn is_bound_implied(
+    table: &Rc<TableDescriptor>,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> bool {
     let access = access_in(catalog, table);
     let Ok(rules) = constraints::rules(&access, context) else { return false };
 
@@ -310,89 +212,6 @@ fn is_bound_implied(table: &Rc<TableDescriptor>, catalog: &Catalog, context: &Ex
                     .is_some_and(|bound| known.implies(&bound.normalized()))
         })
     })
-}
-
-/// DETACH PARTITION. The table keeps its indexes and constraints, but not the triggers that it has inherited.
-async fn detach(
-    parent: Rc<TableDescriptor>,
-    name: &ObjectName,
-    keeps_bounds: bool,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    let table = &parent.name;
-    let catalog = context.open.catalog().await?;
-    let part = names::table(context, &catalog, name)?;
-    if part.parent.as_ref().is_none_or(|link| link.oid != parent.oid) {
-        return Err(SqlError::new(
-            sqlstate::UNDEFINED_TABLE,
-            format!("relation \"{name}\" is not a partition of relation \"{table}\""),
-        ));
-    }
-
-    // A weaker lock first would deadlock with a reader of the partition that begins to write.
-    lock_again(part.oid, context).await?;
-
-    // Perform the pending checks of all tables that foreign keys connect, and give them new versions.
-    let referring = Vec::from_iter(
-        catalog.ancestors(&parent).flat_map(|ancestor| catalog.references_to(ancestor.oid)),
-    );
-    for oid in parent
-        .foreign_keys
-        .iter()
-        .map(|key| key.table)
-        .chain(referring.iter().map(|(referring_table, _)| referring_table.oid))
-        .chain([part.oid])
-    {
-        settle_table(oid, context).await?;
-        foreign_key::raise_versions(oid, 0, context).await?;
-    }
-
-    // Remove the link on both sides, and the inherited triggers.
-    let mut change = TableChange::new(context, lock_again(part.oid, context).await?);
-    if keeps_bounds {
-        keep_bounds(&mut change).await?;
-    }
-    remove(parent.oid, part.oid, context).await?;
-    change.new.triggers.retain(|trigger| change.old.value.original_of(trigger.oid).is_none());
-    change.new.parent = None;
-    change.finish().await?;
-
-    // No row may still refer to a row of the detached partition.
-    let now = context.open.catalog().await?;
-    for (table, at) in now.ancestors(&parent).flat_map(|ancestor| now.references_to(ancestor.oid)) {
-        for referring_part in now.partition_tree(table) {
-            let part = &part.name;
-            let name = &table.foreign_keys[*at].name;
-            let message =
-                format!("removing partition \"{part}\" violates foreign key constraint \"{name}\"");
-            for key in referring_part
-                .foreign_keys
-                .iter()
-                .filter(|key| key.table == table.foreign_keys[*at].table)
-            {
-                foreign_key::validate(context, referring_part, key).await.map_err(|error| {
-                    match error.state {
-                        sqlstate::FOREIGN_KEY_VIOLATION => {
-                            let key = error
-                                .detail
-                                .as_ref()
-                                .and_then(|detail| detail.rsplit_once(" is not present in table "));
-                            let detail = format!(
-                                "{} is still referenced from table \"{}\".",
-                                key.map_or("Key", |halves| halves.0),
-                                table.name
-                            );
-                            SqlError::new(error.state, message.clone())
-                                .detail(detail)
-                                .constraint(&table.name, name)
-                        }
-                        _ => error,
-                    }
-                })?;
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Removes a partition from the descriptor of its table.

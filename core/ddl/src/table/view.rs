@@ -8,7 +8,6 @@ use crate::table::alter_view::set_options;
 use crate::types::collation;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
-use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::CreateView;
 use shardforge_planner::bind::{self, Definer, ViewQuery};
 use shardforge_planner::catalog::authorize::Operation;
@@ -127,7 +126,7 @@ pub(crate) async fn query(
             return Ok(query);
         }
     }
-    Err(TxnError::Serialization("other transactions changed the object too often").into())
+    Err(lock::changed_too_often())
 }
 
 fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, SqlError> {

@@ -96,6 +96,16 @@ pub struct ParentTable {
     pub is_reordered: bool,
 }
 
+/// The former place of a partition that older transactions may still use through its table. New statements see two separate tables.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PendingDetach {
+    /// Its link to the table.
+    pub parent: ParentTable,
+    /// Its bound, as `pg_class.relpartbound` shows it.
+    pub bound: String,
+}
+
 /// Compares an end of a range with a whole key.
 fn compare(end: &[RangeEnd<Datum>], key: &[Datum]) -> Ordering {
     let each = |(end, value): (&RangeEnd<Datum>, &Datum)| match end {
@@ -242,6 +252,11 @@ impl TableDescriptor {
     /// The partitions of a table.
     pub fn partitions(&self) -> &[TablePartition] {
         self.partitioning.as_ref().map_or(&[], |partitioning| &partitioning.parts)
+    }
+
+    /// Returns the OID of the table from which this one is being detached.
+    pub fn former_parent(&self) -> Option<u32> {
+        self.detaching.as_ref().map(|pending| pending.parent.oid)
     }
 
     /// Returns the OID of the object of the partitioned table whose copy has this OID.

@@ -242,8 +242,8 @@ impl HasReferences for TableDescriptor {
         for parent in &self.inheritance.parents {
             of(relation, out).on(Normal, ObjectAddress::Relation(*parent));
         }
-        if let Some(parent) = &self.parent {
-            of(relation, out).on(Automatic, ObjectAddress::Relation(parent.oid));
+        if let Some(parent) = self.parent.as_ref().map(|link| link.oid).or(self.former_parent()) {
+            of(relation, out).on(Automatic, ObjectAddress::Relation(parent));
         }
 
         // The columns of a partition key cannot be dropped without the table.

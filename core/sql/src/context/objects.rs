@@ -72,6 +72,8 @@ pub struct SessionObjects {
     heap: Option<Arc<dyn HeapMeter>>,
     /// The OIDs of the indexes that the session builds after the commit of its statement.
     pub index_jobs: RefCell<Vec<u32>>,
+    /// The OID of the partition whose detach the session completes after the commit of its statement.
+    pub pending_detach: Cell<Option<u32>>,
     /// Whether the running statement is recorded in the descriptor of its table.
     pub has_table_job: Cell<bool>,
     /// Whether the statement that has failed had ended a transaction before. It must not be repeated.

@@ -25,7 +25,7 @@ use crate::catalog::objects::{
     ViewField, ViewTable, ViewUse,
 };
 use crate::catalog::operator::{OperatorDescriptor, OperatorHints};
-use crate::catalog::partition::{ParentTable, Partitioning, TablePartition};
+use crate::catalog::partition::{ParentTable, Partitioning, PendingDetach, TablePartition};
 use crate::catalog::routine::{RoutineDescriptor, RoutineParameter, TriggerDescriptor};
 use crate::catalog::routine_form::{AggregateClauses, AggregateSteps, RoutineForm};
 use crate::catalog::security::{AccessControl, AccessControlKey, PolicyCondition, RowPolicy};
@@ -67,6 +67,7 @@ fields! {
 
     TableDescriptor: define(oid) storage(id) database(database) role(owner) columns(columns)
         follow(indexes, checks, dropped, foreign_keys, triggers, materialized, partitioning, parent)
+        follow(detaching)
         follow(inheritance, members, tuning, of_type, jobs),
         keep(version, schema, name, hidden_rowid, shard_key, next_index, skips_references, gaps, published, upgrade_test);
     ColumnDescriptor: follow(ty, default, rules, tuning),
@@ -83,6 +84,7 @@ fields! {
     Partitioning: follow(key, parts), keep(strategy, byte_keys);
     TablePartition: follow(oid), keep(bound);
     ParentTable: follow(oid, copies), keep(is_reordered);
+    PendingDetach: follow(parent), keep(bound);
     Inheritance: follow(parents, checks), keep(columns);
     TableTuning: follow(clustered, replica, statistics), keep(parameters, is_unlogged);
     StatisticsObject: define(oid) follow(expressions, schema) each_role(owner),

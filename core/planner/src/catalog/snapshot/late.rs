@@ -91,6 +91,7 @@ impl Catalog {
                 let is_kept = old.id != new.id
                     && !is_own(new.id)
                     && (old.materialized.is_some() || keeps_storage && fits());
+                let is_kept = is_kept || keeps_storage && self.keeps_partition(old);
                 let table = if is_kept { Some(Rc::clone(old)) } else { for_old_rows(old, new) };
                 altered.extend(table.map(|table| (old.oid, Relation::Table(table))));
             }
@@ -103,6 +104,29 @@ impl Catalog {
             snapshot: Some(Rc::clone(&self)),
             ..present.clone()
         }
+    }
+
+    /// Whether `table` is one side of a DETACH CONCURRENTLY that this snapshot does not see. That statement must be the only change
+    /// of both sides. A referenced table loses its partition at once, because no new row may refer to it.
+    fn keeps_partition(&self, table: &TableDescriptor) -> bool {
+        let present = self.present();
+        let is_only_change = |old: &TableDescriptor| {
+            present.table_by_oid(old.oid).is_some_and(|new| new.version == old.version + 1)
+        };
+        let is_kept = |part: &TableDescriptor| {
+            let pending = present.table_by_oid(part.oid).and_then(|new| new.former_parent());
+            self.parent_of(part).filter(|parent| pending == Some(parent.oid)).is_some_and(
+                |parent| {
+                    is_only_change(part)
+                        && is_only_change(parent)
+                        && present
+                            .ancestors(parent)
+                            .all(|above| present.references_to(above.oid).is_empty())
+                },
+            )
+        };
+        let mut parts = table.part_oids().filter_map(|oid| self.table_by_oid(oid));
+        is_kept(table) || is_only_change(table) && parts.any(|part| is_kept(part))
     }
 }
 

@@ -201,6 +201,8 @@ marks! {
     WriteHeld, Occasional: "a large write waits for earlier ones";
     // Statements at a node that does not lead
     TimestampKept, Occasional: "a statement takes no new timestamp";
+    CopyRead, Occasional: "a transaction reads a leased copy of a table";
+    LeasesRecalled, Occasional: "a commit waits for the recall of read leases";
     LockedBeside, Occasional: "a lock is requested beside a timestamp";
     LocksGivenBack, Occasional: "a transaction gives back locks that it has not used";
     // Old versions

@@ -138,7 +138,9 @@ impl PeerMessageKind {
             RequestBody::Waits { .. } | RequestBody::Blockers { .. } | RequestBody::Link { .. } => {
                 Self::Waits
             }
-            RequestBody::Timestamp(..) => Self::Timestamp,
+            RequestBody::Timestamp(..) | RequestBody::Lease(..) | RequestBody::RecallLeases => {
+                Self::Timestamp
+            }
             RequestBody::Beat(..) | RequestBody::CoordinatorDead { .. } => Self::Liveness,
             RequestBody::PlaceFence(..)
             | RequestBody::CloseTable(..)

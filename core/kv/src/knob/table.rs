@@ -292,6 +292,16 @@ knobs! {
     early_pause_max: u32 = 64, 0..=4;
     /// An early statement with more requests begins again with its own timestamp.
     early_requests_max: usize = 128, 1..=8;
+    /// A leader gives a read lease for rows that were not written for so long.
+    lease_calm_time: Duration = 2_000, 0..=20;
+    /// The tables and indexes with a read lease at a leader, and those whose reads a cell counts.
+    leases_max: usize = 1_024, 2..=16;
+    /// A cell copies a table or index after so many reads at other nodes.
+    copy_reads_min: usize = 64, 1..=8;
+    /// That number doubles after each useless attempt, at most so often.
+    copy_doublings_max: u32 = 10, 0..=3;
+    /// The memory of the copies in a cell. One of them may take a quarter.
+    copies_bytes_max: usize = 16 << 20, (16 << 10)..=(1 << 20);
     /// How long the catalog version of a grant counts as the newest one, from the time of its request.
     catalog_lease: Duration = 20, 1..=100;
     /// Spans of a read set. If there are more, those of each table or index are joined.

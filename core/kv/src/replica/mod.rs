@@ -56,6 +56,7 @@ pub mod ports;
 mod proposer;
 pub mod range_cache;
 mod read;
+pub mod read_lease;
 mod recent_writes;
 mod recover;
 mod refresh;

@@ -33,6 +33,7 @@ use super::machine::Machine;
 use super::oracle::Oracle;
 use super::ports::{Consensus, OtherShards, StoreHandle};
 use super::proposer::Proposer;
+use super::read_lease::ReadLeases;
 use super::request::{LockBody, RequestBody, ShardRequest, ShardResponse};
 use super::sequencer::Sequencer;
 use super::spill::SpillWatch;
@@ -108,6 +109,9 @@ pub(super) struct Leader {
     pub(super) hold_over: Option<Event>,
     pub(super) catalog_changes: u64,
     pub(super) catalog_writes: CatalogWrites,
+    pub(super) read_leases: ReadLeases,
+    /// The recalls that the system shard has served in this term.
+    pub(super) lease_recalls: u64,
     pub(super) liveness: Liveness,
     /// Whether a task looks for prepared transactions without a reported outcome.
     pub(super) watches_prepared: bool,
@@ -294,6 +298,8 @@ impl Replica {
             RequestBody::Refresh(body) => self.refresh(body).await,
             RequestBody::Ingest(body) => self.ingest(body).await,
             RequestBody::Timestamp(body) => self.timestamps(body).await,
+            RequestBody::Lease(body) => Box::pin(self.lease(body)).await,
+            RequestBody::RecallLeases => Box::pin(self.begin_lease_epoch()).await,
             RequestBody::PlaceFence(body) => self.place_fence(body).await,
             RequestBody::Beat(body) => self.beat(body).await,
             RequestBody::Advisory(body) => self.advisory(body).await,
@@ -546,6 +552,7 @@ impl Replica {
             old.extending.take(),
             old.hold_over.take(),
             old.storing_topology.take(),
+            old.read_leases.recalling.take(),
         ];
         events.into_iter().flatten().for_each(|event| event.set());
         for sender in old.locks.abandon() {
@@ -578,7 +585,7 @@ impl Replica {
         let low_water = if self.shard() == SYSTEM_SHARD {
             self.open_oracle(term).await
         } else {
-            self.ports.cluster.timestamp().await.ok()
+            self.ports.cluster.recall_leases().await.ok()
         };
         if low_water.is_none() {
             let until = self.ports.clock.now().mono + knob::leader_retry_pause();

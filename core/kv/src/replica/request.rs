@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::advisory::{AdvisoryAnswer, AdvisoryBody};
 use super::command::ScrubOrder;
 use super::periods::ClockHistory;
+use super::read_lease::KeyPrefix;
 use super::sequencer::{NotificationBatch, NotificationNews};
 use crate::knob;
 use crate::shard::topology::Topology;
 use crate::storage::packed::PackedPairs;
-use shardforge_base::id::{Epoch, Incarnation, NodeId, ShardId, TableId, TxnId};
+use shardforge_base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::table_lock::TableLockMode;
@@ -261,6 +262,10 @@ pub enum RequestBody {
     },
     /// A `Get`, `Scan` or `Lock` at a timestamp from before its statement. It is served only if its keys have no later write.
     Early(Box<RequestBody>),
+    /// Asks for a read lease. Response: `Leased`.
+    Lease(LeaseBody),
+    /// Begins a new lease epoch. For the system shard. Response: `Granted`.
+    RecallLeases,
 }
 
 /// The reads that a follower serves.
@@ -290,6 +295,7 @@ impl RequestBody {
     pub fn rank(&self) -> RequestRank {
         match self {
             Self::Timestamp(_)
+            | Self::RecallLeases
             | Self::Beat(_)
             | Self::Keep { .. }
             | Self::Release { .. }
@@ -440,6 +446,17 @@ pub struct TimestampBody {
     pub hold: Option<TxnId>,
 }
 
+/// A request for a read lease.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct LeaseBody {
+    /// The rows.
+    pub prefix: KeyPrefix,
+    /// Their index, or 0 for a table.
+    pub index: IndexId,
+    /// A recent timestamp.
+    pub now: Timestamp,
+}
+
 /// A fence to place.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct FenceBody {
@@ -575,6 +592,8 @@ pub enum ShardResponse {
     TableLocked(LockToken, Option<TableLockMode>),
     /// To `Claim`.
     Claimed(Box<ClaimPage>),
+    /// To `Lease`: whether it is given.
+    Leased(bool),
 }
 
 impl ShardResponse {
@@ -603,6 +622,15 @@ pub struct Grant {
     pub first: Timestamp,
     /// The present catalog version. A catalog cached under another version must be read again.
     pub catalog_version: u64,
+    /// The epoch of read leases. Only a grant of the oracle has one, and not one that a transaction derives.
+    pub lease_epoch: u64,
+}
+
+impl Grant {
+    /// Returns a timestamp with its catalog version, without a lease epoch.
+    pub fn derived(first: Timestamp, catalog_version: u64) -> Self {
+        Self { first, catalog_version, lease_epoch: 0 }
+    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
 use shardforge_base::timestamp::Timestamp;
 
-/// A catalog version consists of the leader's term and, below this bit, a counter. So two leaders never return the
+/// A catalog version or a lease epoch consists of the leader's term and, below this bit, a counter. So two leaders never return the
 /// same version.
 const TERM_SHIFT: u32 = 32;
 
@@ -223,8 +223,7 @@ impl Replica {
                         self.leader.borrow_mut().hold_over.get_or_insert_default();
                     }
                     self.extend_in_time(term);
-                    let catalog_version = self.catalog_version();
-                    return Ok(ShardResponse::Granted(Grant { first, catalog_version }));
+                    return Ok(ShardResponse::Granted(self.grant_from(first)));
                 }
                 // The timestamps would exceed the replicated limit. Raise it and try again.
                 Granting::Extend(limit) => {
@@ -264,8 +263,7 @@ impl Replica {
         };
         let Granting::Granted(first) = granting else { return None };
         self.extend_in_time(term);
-        let catalog_version = self.catalog_version();
-        Some(ShardResponse::Granted(Grant { first, catalog_version }))
+        Some(ShardResponse::Granted(self.grant_from(first)))
     }
 
     /// Gets a timestamp from the system shard and reads keys of this shard at it.
@@ -302,9 +300,14 @@ impl Replica {
         Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 
-    fn catalog_version(&self) -> u64 {
+    fn grant_from(&self, first: Timestamp) -> Grant {
         let leader = self.leader.borrow();
-        (leader.term << TERM_SHIFT) + leader.catalog_changes
+        let term = leader.term << TERM_SHIFT;
+        Grant {
+            first,
+            catalog_version: term + leader.catalog_changes,
+            lease_epoch: term + leader.lease_recalls,
+        }
     }
 
     fn extend_in_time(&self, term: u64) {

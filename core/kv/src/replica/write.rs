@@ -141,6 +141,11 @@ impl Replica {
                 Box::pin(self.await_spill(term, body.txn, owner, body.wait)).await?;
                 continue;
             }
+            if let Some(recalled) = self.recall_for(body, spilled) {
+                drop(latch);
+                recalled.wait().await;
+                continue;
+            }
             // Validate the commit and propose it. The latch excludes other writers meanwhile.
             if let Some(txn) = spilled {
                 crate::mark!(MarkerChecked, self.shard(), txn.node);

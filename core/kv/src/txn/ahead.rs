@@ -56,7 +56,12 @@ impl Transaction {
             || self.read_timestamp() == Timestamp::ZERO;
         let has_one_leader = cache.leader(shard) == cache.leader(SYSTEM_SHARD);
         let locks_beside = lock != LockMode::None && is_alone && self.follows(catalog_version);
-        if !needs_timestamp || self.has_buffered(&key) || !(has_one_leader || locks_beside) {
+        let has_copy = lock == LockMode::None && self.source.has_copy_of(&key);
+        if !needs_timestamp
+            || has_copy
+            || self.has_buffered(&key)
+            || !(has_one_leader || locks_beside)
+        {
             return Ok(());
         }
         self.active()?;
@@ -143,7 +148,7 @@ impl Transaction {
         // The commit needs a later timestamp. Otherwise a snapshot from before this statement could contain its writes.
         let locked_floor = self.state.borrow().locked_floor.max(at);
         self.state.borrow_mut().locked_floor = locked_floor;
-        self.begin_ahead(Grant { first: at, catalog_version }, None);
+        self.begin_ahead(Grant::derived(at, catalog_version), None);
         true
     }
 

@@ -60,7 +60,7 @@ impl Transaction {
                     .tables
                     .contains(&LockedTable { table: *table, is_fenced: true })
             });
-            (tables, Grant { first: state.at, catalog_version: state.catalog_version })
+            (tables, Grant::derived(state.at, state.catalog_version))
         };
         let locked = Vec::from_iter(self.table_uses().into_iter().map(|(table, _)| table));
         let is_needed = self.options.isolation != Isolation::ReadCommitted

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Each read at the early timestamp is checked by its leader, or makes the statement outdated.
+//! * Each read at the early timestamp is checked by its leader or by the lease epoch of the grant, or makes the statement outdated.
 //! * No transaction commits at an early timestamp, because several statements share it.
 
 use futures_util::FutureExt;
@@ -25,6 +25,8 @@ pub(super) struct EarlyStatement {
     assumed: Grant,
     grant: LocalBoxFuture<'static, Result<Grant, TxnError>>,
     requests: usize,
+    /// Whether it has read a copy of a table. The grant must then show the assumed lease epoch.
+    has_read_copy: bool,
     is_outdated: bool,
 }
 
@@ -42,6 +44,12 @@ impl State {
     #[inline]
     pub(super) fn is_early(&self, at: Timestamp) -> bool {
         self.early.as_ref().is_some_and(|early| early.assumed.first == at)
+    }
+
+    /// Records that an early statement reads a copy with this lease epoch. Returns `false` if it assumes another one.
+    pub(super) fn admits_early_copy(&mut self, lease_epoch: u64) -> bool {
+        let early = self.early.as_mut().filter(|early| early.assumed.lease_epoch == lease_epoch);
+        early.map(|early| early.has_read_copy = true).is_some()
     }
 }
 
@@ -63,11 +71,17 @@ impl Transaction {
         if !is_possible || state.ahead.is_some() || !state.spill.shards.is_empty() {
             return false;
         }
-        let assumed = Grant { first, catalog_version };
+        let assumed = Grant { first, ..known };
         drop(state);
 
         let grant = source.oracle.request_grant(Timestamp::ZERO, source.deadline()).boxed_local();
-        let early = EarlyStatement { assumed, grant, requests: 0, is_outdated: false };
+        let early = EarlyStatement {
+            assumed,
+            grant,
+            requests: 0,
+            has_read_copy: false,
+            is_outdated: false,
+        };
         self.state.borrow_mut().early = Some(Box::new(early));
         self.begin_ahead(assumed, None);
         let state = &mut *self.state.borrow_mut();
@@ -100,10 +114,14 @@ impl Transaction {
                 }
                 match state.at == early.assumed.first || state.at < grant.first {
                     true => grant,
-                    false => Grant { first: state.at, catalog_version: state.catalog_version },
+                    false => Grant::derived(state.at, state.catalog_version),
                 }
             };
-            if early.is_outdated || grant.catalog_version != early.assumed.catalog_version {
+            let is_recalled = early.has_read_copy && grant.lease_epoch != early.assumed.lease_epoch;
+            if early.is_outdated
+                || is_recalled
+                || grant.catalog_version != early.assumed.catalog_version
+            {
                 self.begin_ahead(newest, None);
                 return Ok(EarlyOutcome::Outdated);
             }

@@ -96,7 +96,12 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut found = vec![None; keys.len()];
-        let shards = self.others_by_shard(index_ref, keys, command, &mut found);
+        let mut shards = self.others_by_shard(index_ref, keys, command, &mut found);
+        if locking.mode == LockMode::None {
+            shards.retain(|shard, others| {
+                !self.read_copy(*shard, index_ref, others, command, &mut found)
+            });
+        }
         if locking.mode == LockMode::None && 1 < shards.len() {
             let read =
                 |(shard, others)| self.read_others(shard, index_ref, others, locking, command);

@@ -45,6 +45,7 @@ pub mod change_log;
 pub mod claim;
 mod command;
 mod coordinator;
+mod copies;
 pub mod detached;
 mod distributed;
 pub mod early;

@@ -44,13 +44,23 @@ pub struct OracleClient {
     round_trip: Cell<Duration>,
     /// The highest timestamp of all grants and commits.
     newest: Cell<Timestamp>,
+    /// The highest lease epoch of all grants, and their highest timestamp.
+    lease_epoch: Cell<(u64, Timestamp)>,
 }
 
 impl OracleClient {
     /// Creates a client that sends its requests through `router`.
     pub fn new(router: Rc<Router>) -> Rc<Self> {
-        let (state, catalog, round_trip, newest) = Default::default();
-        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog, round_trip, newest })
+        let (state, catalog, round_trip, newest, lease_epoch) = Default::default();
+        Rc::new_cyclic(|me| Self {
+            me: me.clone(),
+            router,
+            state,
+            catalog,
+            round_trip,
+            newest,
+            lease_epoch,
+        })
     }
 
     /// Returns a new timestamp of at least `at_least`.
@@ -134,10 +144,15 @@ impl OracleClient {
     }
 
     async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {
+        let others = u64::from(body.count.saturating_sub(1));
         let body = RequestBody::Timestamp(body);
         let asked = self.router.clock().now().mono;
         match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
-            Ok(ShardResponse::Granted(grant)) => Ok(self.noted(grant, asked)),
+            Ok(ShardResponse::Granted(grant)) => {
+                let last = Timestamp(grant.first.0 + others);
+                self.lease_epoch.update(|known| known.max((grant.lease_epoch, last)));
+                Ok(self.noted(grant, asked))
+            }
             Ok(_) => Err(TxnError::Unavailable(
                 "unexpected response from the timestamp oracle".to_owned(),
             )),
@@ -195,6 +210,7 @@ impl OracleClient {
     /// Keeps the catalog version of a grant that was requested at `asked`.
     pub(super) fn noted(&self, grant: Grant, asked: Mono) -> Grant {
         self.note_granted(grant.first);
+        self.lease_epoch.update(|known| known.max((grant.lease_epoch, grant.first)));
         let (version, last) = self.catalog.get();
         self.catalog.set((version.max(grant.catalog_version), last.max(asked)));
         let taken = self.router.clock().now().mono.since(asked);
@@ -208,9 +224,15 @@ impl OracleClient {
         self.newest.update(|known| known.max(at));
     }
 
-    /// Returns the highest timestamp and the highest catalog version that this cell has seen.
+    /// Returns the highest timestamp that this cell has seen, with the highest catalog version and lease epoch.
     pub(super) fn newest(&self) -> Grant {
-        Grant { first: self.newest.get(), catalog_version: self.catalog.get().0 }
+        let lease_epoch = self.lease_epoch.get().0;
+        Grant { first: self.newest.get(), catalog_version: self.catalog.get().0, lease_epoch }
+    }
+
+    /// Returns the highest lease epoch that this cell has seen, and a timestamp up to which no later one has begun.
+    pub(super) fn lease_epoch(&self) -> (u64, Timestamp) {
+        self.lease_epoch.get()
     }
 
     /// Returns about how long a grant takes.
@@ -224,13 +246,17 @@ fn unavailable() -> TxnError {
 }
 
 impl OtherShards for OracleClient {
-    fn timestamp(&self) -> LocalBoxFuture<'static, Result<Timestamp, ()>> {
-        let me = self.me.upgrade();
+    fn recall_leases(&self) -> LocalBoxFuture<'static, Result<Timestamp, ()>> {
+        let router = Rc::clone(&self.router);
         Box::pin(async move {
-            let me = me.ok_or(())?;
-            let deadline = me.router.clock().now().mono + knob::timestamp_first_timeout();
-            let granted = me.grant(Timestamp::ZERO, deadline).await;
-            granted.map(|grant| grant.first).map_err(|_| ())
+            let deadline = router.clock().now().mono + knob::timestamp_first_timeout();
+            match router
+                .send(SYSTEM_SHARD, RequestBody::RecallLeases, Repeat::Freely, deadline)
+                .await
+            {
+                Ok(ShardResponse::Granted(grant)) => Ok(grant.first),
+                Ok(_) | Err(_) => Err(()),
+            }
         })
     }
 

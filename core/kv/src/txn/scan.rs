@@ -12,6 +12,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
+use crate::replica::read_lease::prefix_key;
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
 
 /// The answer of one shard to a scan.
@@ -95,6 +96,11 @@ impl Transaction {
         let rows_max = request.rows_max.clamp(1, limit::SCAN_ROWS_MAX);
         let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         let ScanBatch { rows, mut resume } = match shards[..] {
+            _ if lock.mode == LockMode::None
+                && let Some(batch) = self.scan_copy(request, &shards, rows_max, command) =>
+            {
+                batch
+            }
             [shard] => {
                 let span = request.span.clone();
                 let batch = self.scan_shard(shard, request, span, rows_max, lock, command).await?;
@@ -111,6 +117,26 @@ impl Transaction {
             resume = rows.last().map(|last| after(&request.span, &last.key, request.reverse));
         }
         Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
+    }
+
+    /// Reads the first committed rows of a span from a copy, if the cell has a valid one.
+    fn scan_copy(
+        &self,
+        request: &ScanRequest,
+        shards: &[ShardId],
+        rows_max: usize,
+        command: CommandNumber,
+    ) -> Option<ScanBatch> {
+        let ScanRequest { index_ref, ref span, reverse, .. } = *request;
+        let at = self.timestamp_of(command);
+        let copy = self.copy_for(index_ref, shards, &span.start, at)?;
+        if Span::prefix(prefix_key(*span.start.0.first_chunk()?)).end < span.end {
+            return None;
+        }
+        let batch = copy.scan(span, reverse, rows_max);
+        self.count_read(*shards.first()?, false);
+        shards.iter().for_each(|shard| self.note_scan(*shard, request, batch.resume.as_ref(), at));
+        Some(batch)
     }
 
     /// Adds the part of a scan's span before `rest` to the read set.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::advisory::{AdvisorySessions, LeaderContacts};
+use super::copies::TableCopies;
 use super::error::TxnError;
 use super::horizon::ReadTimes;
 use super::inspector::Inspector;
@@ -81,6 +82,7 @@ pub struct TxnSource {
     live: RefCell<BTreeMap<TxnId, Renewal>>,
     keeping: Cell<bool>,
     pub(super) uses: TableUses,
+    pub(super) copies: TableCopies,
     pub(super) advisory: AdvisorySessions,
     pub(super) read_times: ReadTimes,
     pub(super) lacks_majority: Cell<bool>,
@@ -123,6 +125,7 @@ impl TxnSource {
             definitions: OnceCell::new(),
             inspector: OnceCell::new(),
             uses: TableUses::default(),
+            copies: TableCopies::default(),
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
             lacks_majority: Cell::new(false),

@@ -157,6 +157,11 @@ impl Transaction {
             let index_ref = request.index_ref;
             let lock = request.lock;
             let wait = request.wait;
+            if lock == LockMode::None
+                && self.read_copy(shard, index_ref, &others, command, &mut rows)
+            {
+                continue;
+            }
             let versions = self
                 .read_keys(shard, index_ref, &others.keys, Locking { mode: lock, wait }, command)
                 .await?;
@@ -167,6 +172,31 @@ impl Transaction {
             rows.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
         }
         Ok(rows)
+    }
+
+    /// Writes the rows of keys in a shard to their positions in `rows`, if the cell has a valid copy. Returns whether it has.
+    pub(super) fn read_copy(
+        &self,
+        shard: ShardId,
+        index_ref: IndexRef,
+        others: &Others,
+        command: CommandNumber,
+        rows: &mut [Option<Found>],
+    ) -> bool {
+        let at = self.timestamp_of(command);
+        let first = &others.keys[0];
+        let Some(copy) = self.copy_for(index_ref, &[shard], first, at) else { return false };
+        if others.keys.iter().any(|key| key.0.first_chunk::<8>() != first.0.first_chunk()) {
+            return false;
+        }
+        self.count_read(shard, false);
+        for (place, key) in others.places.iter().zip(&others.keys) {
+            rows[*place] = copy.get(key);
+            if !self.options.read_only {
+                self.state.borrow_mut().reads.note(shard, index_ref, Span::point(key.clone()), at);
+            }
+        }
+        true
     }
 
     /// Returns a mark that separates earlier reads from later ones.

@@ -119,7 +119,7 @@ impl Model {
         grant: Grant,
         before: Timestamp,
     ) -> Verdict {
-        let Grant { first, catalog_version } = grant;
+        let Grant { first, catalog_version, .. } = grant;
         let last = Timestamp(first.0 + u64::from(body.count) - 1);
         let below = self
             .grants

@@ -135,11 +135,11 @@ impl ShardCalls for Calls {
 struct Cluster(RefCell<Option<Rc<OracleClient>>>);
 
 impl OtherShards for Cluster {
-    fn timestamp(
+    fn recall_leases(
         &self,
     ) -> LocalBoxFuture<'static, Result<shardforge_base::timestamp::Timestamp, ()>> {
         match &*self.0.borrow() {
-            Some(oracle) => oracle.timestamp(),
+            Some(oracle) => oracle.recall_leases(),
             None => Box::pin(async { Err(()) }),
         }
     }

@@ -9,10 +9,10 @@ use shardforge_core::base::id::NodeId;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{
-    CancelRemoval, Finalize, OperatorRequest, RemoveNode, SetFactor,
+    CancelRemoval, Finalize, OperatorRequest, RemoveNode, SetFactor, SetHome,
 };
 use shardforge_core::node::admin::{MergeShards, SplitShard};
-use shardforge_core::shard::topology::{NodeState, Topology};
+use shardforge_core::shard::topology::{Home, NodeState, Topology};
 use shardforge_core::storage::memory::MemoryStores;
 
 use crate::degradation::Degradations;
@@ -23,7 +23,7 @@ use crate::world::World;
 /// A change of the cluster. A node is named by its machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// A new machine in a zone starts with the addresses of all others.
+    /// A new machine starts with the addresses of all others. Its place is a zone, or `region/zone`.
     Join(NodeId, String),
     /// An operator removes a node.
     Remove(NodeId),
@@ -31,6 +31,8 @@ pub enum Change {
     Keep(NodeId),
     /// An operator sets the replication factor.
     Factor(u8),
+    /// An operator sets the home region, or removes it.
+    Home(Option<Home>),
     /// A machine loses its disk, and starts with an empty one after the given time.
     Destroy(NodeId, Duration),
     /// A machine restarts with a program that supports this cluster version.
@@ -50,6 +52,7 @@ impl fmt::Display for Change {
             Self::Remove(id) => write!(f, "an operator removes {id}"),
             Self::Keep(id) => write!(f, "an operator keeps {id}"),
             Self::Factor(factor) => write!(f, "an operator sets the factor to {factor}"),
+            Self::Home(home) => write!(f, "an operator sets the home to {home:?}"),
             Self::Destroy(id, _) => write!(f, "{id} loses its disk"),
             Self::Install(id, version) => write!(f, "{id} gets the program for version {version}"),
             Self::Split(hash, _) => write!(f, "an operator splits the shard of hash {hash}"),
@@ -77,12 +80,13 @@ impl World {
     pub fn change(&mut self, change: Change) {
         let timeout = Duration::from_secs(60);
         match change {
-            Change::Join(id, zone) => self.add_machine(id, zone),
+            Change::Join(id, place) => self.add_machine(id, &place),
             Change::Remove(id) => {
                 self.ask_any(RemoveNode { machine: id.machine_number(), timeout })
             }
             Change::Keep(id) => self.ask_any(CancelRemoval(id.machine_number())),
             Change::Factor(factor) => self.ask_any(SetFactor(factor)),
+            Change::Home(home) => self.ask_any(SetHome(home)),
             Change::Split(hash, border) => self.split(hash, border),
             Change::Merge(hash) => self.merge(hash),
             Change::Finalize => self.ask_any(Finalize::default()),
@@ -149,7 +153,7 @@ impl World {
         }
     }
 
-    fn add_machine(&mut self, id: NodeId, zone: String) {
+    fn add_machine(&mut self, id: NodeId, place: &str) {
         let Some(model) = self.hosts.values().next().filter(|_| !self.hosts.contains_key(&id))
         else {
             return;
@@ -158,7 +162,9 @@ impl World {
         let machine = id.machine_number();
         (config.peer_addr, config.sql_addr) =
             (format!("n{machine}:7432"), format!("n{machine}:5432"));
-        (config.zone, config.single_node, config.version_max) = (zone, false, ClusterVersion::TEST);
+        let (region, zone) = place.split_once('/').unwrap_or(("", place));
+        (config.region, config.zone) = (region.to_owned(), zone.to_owned());
+        (config.single_node, config.version_max) = (false, ClusterVersion::TEST);
         config.join = self.hosts.values().map(|host| host.config.peer_addr.clone()).collect();
         let mut host = Host::new(id, config, model.clock.clone());
         (host.slowness, host.install_time) = (model.slowness, model.install_time);

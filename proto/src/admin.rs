@@ -12,10 +12,11 @@ use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{
     CallEvent, CancelRemoval, Finalize, GetStatus, Init, InitProgress, Initialised, MergeShards,
     OperatorEvent, OperatorRequest, RemovalProgress, RemoveNode, ReserveNumber, RestoreSuperuser,
-    SetFactor, SplitShard,
+    SetFactor, SetHome, SplitShard,
 };
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
+use shardforge_core::shard::topology::{Home, Survival};
 
 use crate::api::error::invalid;
 use crate::api::status::{self, cluster_id, node_id, version};
@@ -68,6 +69,13 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
         OperatorRequest::SetFactor(SetFactor(factor)) => {
             let factor = (*factor).into();
             command(Command::SetReplicationFactor(wire::SetReplicationFactor { factor }))
+        }
+        OperatorRequest::SetHome(SetHome(home)) => {
+            let Home { region, survival } = home.clone().unwrap_or_default();
+            command(Command::SetHome(wire::SetHome {
+                region,
+                survives_region: survival == Survival::Region,
+            }))
         }
         OperatorRequest::SplitShard(SplitShard { shard, border }) => {
             let border = border.map(u32::from);
@@ -132,6 +140,10 @@ pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
         Command::SetReplicationFactor(request) => {
             SetFactor(request.factor.try_into().unwrap_or(u8::MAX)).into()
         }
+        Command::SetHome(wire::SetHome { region, survives_region }) => {
+            let survival = if survives_region { Survival::Region } else { Survival::Zone };
+            SetHome((!region.is_empty()).then_some(Home { region, survival })).into()
+        }
         Command::CancelRemoval(request) => CancelRemoval(request.node_id).into(),
         Command::FinalizeUpgrade(request) => Finalize { without: request.without }.into(),
     })
@@ -183,7 +195,9 @@ pub fn event_to_wire(call: &Call, event: OperatorEvent) -> Result<Event, SqlErro
         OperatorEvent::Finalize(Answer(answer)) => {
             Event::Command(AdminCommandResponse { cluster_version: answer?.0.into(), ..none() })
         }
-        OperatorEvent::SetFactor(Answer(answer)) => answer.map(|()| Event::Command(none()))?,
+        OperatorEvent::SetFactor(Answer(answer)) | OperatorEvent::SetHome(Answer(answer)) => {
+            answer.map(|()| Event::Command(none()))?
+        }
         OperatorEvent::SplitShard(Answer(answer)) => {
             let Split { parent, children } = answer?;
             resized(children.map(|(id, _)| id.0).into(), parent, children)
@@ -253,6 +267,7 @@ pub fn event_from_wire(request: &OperatorRequest, event: Event) -> Result<Operat
             To::Finalize(Answer(Ok(version(response.cluster_version)?)))
         }
         (Of::SetFactor(_), Event::Command(_)) => To::SetFactor(Answer(Ok(()))),
+        (Of::SetHome(_), Event::Command(_)) => To::SetHome(Answer(Ok(()))),
         (Of::SplitShard(_), Event::Command(response)) => {
             let split =
                 Split { parent: ShardId(response.whole_shard), children: parts(&response)? };

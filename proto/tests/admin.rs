@@ -11,11 +11,13 @@ use shardforge_core::node::admin::CallEvent::{Answer, Progress};
 use shardforge_core::node::admin::{
     CallEvent, CancelRemoval, ClusterStatus, Drain, Finalize, GetStatus, Init, InitProgress,
     Initialised, MergeShards, NodeStatus, OperatorCall, OperatorRequest, RemovalProgress,
-    RemoveNode, ReplicaStatus, ReserveNumber, Resizing, SetFactor, ShardStatus, SplitShard,
+    RemoveNode, ReplicaStatus, ReserveNumber, Resizing, SetFactor, SetHome, ShardStatus,
+    SplitShard,
 };
 use shardforge_core::raft::TransferStatus;
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
+use shardforge_core::shard::topology::{Home, Survival};
 use shardforge_core::shard::topology::{NodeState, Replicas};
 use shardforge_core::sql::context::server::ConfiguredKey;
 use shardforge_proto::admin::{event_from_wire, event_to_wire, request_from_wire, request_to_wire};
@@ -123,6 +125,11 @@ fn each_call_and_event_survives_its_message() {
     survives(CancelRemoval(3), Answer(Ok(SECOND)));
     survives(Finalize { without: vec![2, 9] }, Answer(Ok(ClusterVersion(5))));
     survives(SetFactor(5), Answer(Ok(())));
+    survives(
+        SetHome(Some(Home { region: "east".to_owned(), survival: Survival::Region })),
+        Answer(Ok(())),
+    );
+    survives(SetHome(None), Answer(Ok(())));
     survives(ReserveNumber, Answer(Ok(4)));
     let split = Split { parent: ShardId(1), children: PARTS };
     survives(SplitShard { shard: ShardId(1), border: Some(100) }, Answer(Ok(split)));

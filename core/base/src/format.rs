@@ -68,7 +68,7 @@ macro_rules! formats {
 formats! {
     /// The marker of a data directory or a backup as a whole. Programs refuse any other marker, so raise it whenever a record
     /// changes in place.
-    DATA_DIRECTORY: "data-directory", version 14, oldest 14;
+    DATA_DIRECTORY: "data-directory", version 15, oldest 15;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.

@@ -116,6 +116,7 @@ implementations! {
     pg_get_partkeydef(3352) => of_table(_, partition_key_text);
     pg_get_partition_constraintdef(3408) => of_table(_, constraint_text);
     pg_partition_tree(3423) => tree(_);
+    yb_servers(14641) => super::topology::servers();
     ctid(9289) => address::of_row(_, _, _);
     xmin(9524) => address::stamp(_);
     tableoid(9226) => partition_of(_, _, _);

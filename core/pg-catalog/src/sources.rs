@@ -259,6 +259,7 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("shardforge_jobs", lazy!(activity::table_jobs)),
     ("shardforge_lineage", Awaited(|source| lineage::rows(source).map(Ok).boxed_local())),
     ("shardforge_nodes", lazy!(topology::nodes)),
+    ("shardforge_ready_nodes", lazy!(topology::ready_nodes)),
     ("shardforge_replicas", lazy!(topology::replicas)),
     ("shardforge_shards", lazy!(topology::shards)),
     ("shardforge_subscriptions", Awaited(|source| subscriptions::rows(source, Aspect::Summary).boxed_local())),

@@ -1,17 +1,21 @@
 //! `shardforge_nodes`, `shardforge_shards` and `shardforge_replicas`: the topology as this node has it.
 //! `shardforge_alarms`: the problems that this node has found.
 //!
-//! A role without the privileges of `pg_read_all_stats` gets no rows.
+//! A role without the privileges of `pg_read_all_stats` gets no rows of these. Each role can find the nodes that accept
+//! clients, in `shardforge_ready_nodes` and `yb_servers()`.
 
 use crate::row_builder::RowBuilder;
 use crate::rows::Source;
+use shardforge_base::error::SqlError;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_kv::recovery::error::DatabaseError;
-use shardforge_kv::shard::topology::{NodeRecord, Replicas, ShardRecord};
+use shardforge_kv::shard::topology::{NodeRecord, NodeState, Replicas, ShardRecord};
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
-use shardforge_value::datum::Row;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
 
 /// Returns the rows if the role may see them. They are collected, because the topology can change during a pause.
 fn if_permitted(source: &Source<'_>, rows: impl Iterator<Item = Row>) -> std::vec::IntoIter<Row> {
@@ -31,9 +35,72 @@ pub(crate) fn nodes(source: &Source<'_>) -> impl Iterator<Item = Row> {
             .text("zone", &record.zone)
             .text("sql_address", &record.member.sql_addr)
             .text("peer_address", &record.member.peer_addr)
+            .text("region", &record.region)
+            .bool("is_home", topology.home.is_some() && !topology.is_away(id))
             .done()
     };
     if_permitted(source, topology.members().map(node))
+}
+
+/// A node that accepts new clients.
+struct ReadyNode {
+    id: NodeId,
+    host: String,
+    port: u16,
+    sessions: u32,
+    record: NodeRecord,
+}
+
+/// Returns the host and the port of an address. An IPv6 address loses its brackets.
+fn host_and_port(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    Some((host.trim_matches(['[', ']']), port.parse().ok()?))
+}
+
+fn find_ready(context: &ExecContext) -> Vec<ReadyNode> {
+    let (topology, reports) = context.services.config.node_services.topology();
+    let ready = |id: NodeId| {
+        let record = topology.nodes.get(&id)?;
+        let sessions = *reports.sessions.get(&id).filter(|_| reports.is_live(id))?;
+        let (host, port) = host_and_port(&record.member.sql_addr)?;
+        // A node that listens on all its addresses can be reached where its peers reach it.
+        let listens_on_all = matches!(host, "0.0.0.0" | "::");
+        let for_peers = host_and_port(&record.member.peer_addr).filter(|_| listens_on_all);
+        let host = for_peers.map_or(host, |(peer_host, _)| peer_host).to_owned();
+        Some(ReadyNode { id, host, port, sessions, record: record.clone() })
+    };
+    topology.in_state(NodeState::Active).filter_map(ready).collect()
+}
+
+pub(crate) fn ready_nodes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    find_ready(source.context).into_iter().map(|node| {
+        let line = source.line().text("node", &node.id.to_string());
+        line.text("host", &node.host)
+            .int4("port", node.port.into())
+            .int4("sessions", i32::try_from(node.sessions).unwrap_or(i32::MAX))
+            .text("region", &node.record.region)
+            .text("zone", &node.record.zone)
+            .done()
+    })
+}
+
+/// `yb_servers`, by which the drivers of YugabyteDB spread their connections. They need a name at each level of a place.
+pub(crate) fn servers(context: &ExecContext) -> Result<Datum, SqlError> {
+    let named = |name: &str| Datum::text(if name.is_empty() { "default" } else { name });
+    let row = |node: ReadyNode| {
+        [
+            Datum::text(&node.host),
+            Datum::Int8(node.port.into()),
+            Datum::Int8(node.sessions.into()),
+            Datum::text("primary"),
+            Datum::text("shardforge"),
+            named(&node.record.region),
+            named(&node.record.zone),
+            Datum::text(&node.host),
+            Datum::text(&node.id.to_string()),
+        ]
+    };
+    Ok(Datum::array(DataType::Unknown, find_ready(context).into_iter().flat_map(row).collect()))
 }
 
 pub(crate) fn shards(source: &Source<'_>) -> impl Iterator<Item = Row> {
@@ -55,6 +122,9 @@ pub(crate) fn shards(source: &Source<'_>) -> impl Iterator<Item = Row> {
         {
             line =
                 line.int4("first_hash", hashes.first.into()).int4("last_hash", hashes.last.into());
+        }
+        if let Some(moving) = &record.moving {
+            line = line.text("move_reason", &moving.reason.to_string());
         }
         line.bool("is_moving", record.moving.is_some())
             .bool("is_splitting", topology.split_of(*id).is_some())

@@ -43,6 +43,8 @@ pub struct CoreConfig {
     pub heartbeat_interval_ms: u64,
     /// Number of voting replicas of a shard in a cluster that this node creates.
     pub replication_factor: usize,
+    /// The nodes of one region are near each other.
+    pub region: String,
     /// Nodes of one zone may fail together.
     pub zone: String,
     /// The newest cluster version that this node supports. Tests choose [`ClusterVersion::TEST`] to act as a newer program.
@@ -105,6 +107,7 @@ impl Default for CoreConfig {
             election_timeout_ms: 200,
             heartbeat_interval_ms: 50,
             replication_factor: 3,
+            region: String::new(),
             zone: String::new(),
             version_max: ClusterVersion::NEWEST,
             initial_shard_count: 1,

@@ -71,6 +71,7 @@ pub(super) fn adapt(shared: &Rc<Shared>) {
         quorum_distance: time_for_quorum(shared, &distances),
         cut_links,
         transactions_per_s: shared.leaders.rate.get(),
+        is_away: shared.topology().is_away(shared.me()),
     };
 
     // A request travels to a leader, which reads and then needs its quorum.

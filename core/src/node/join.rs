@@ -26,7 +26,7 @@ use shardforge_session::instance::MACHINE_BITS;
 
 /// A node stops if it has been refused for so long. A member that has just lost its disk counts as live for a moment.
 const REFUSED_MAX: Duration = Duration::from_secs(6);
-/// Length of an address or a zone, in bytes.
+/// Length of an address, a region or a zone, in bytes.
 const TEXT_BYTES_MAX: usize = 300;
 
 /// Asks a member to admit this node, if it has no cluster and has found one.
@@ -41,6 +41,7 @@ pub(super) fn apply(shared: &Shared) {
     let Some((_, member)) = serving.max() else { return };
     let record = NodeRecord {
         member: membership.my_member.clone(),
+        region: shared.config.region.clone(),
         zone: shared.config.zone.clone(),
         state: NodeState::Joining,
         directory: membership.directory,
@@ -105,9 +106,9 @@ fn admit(
             format!("it has version {version}, and this program supports only up to {version_max}");
         return Err(refused(why));
     }
-    let texts = [&record.member.peer_addr, &record.member.sql_addr, &record.zone];
+    let texts = [&record.member.peer_addr, &record.member.sql_addr, &record.region, &record.zone];
     if machine == 0 || texts[0].is_empty() || texts.iter().any(|text| TEXT_BYTES_MAX < text.len()) {
-        return Err(refused("this node has no valid number, addresses or zone"));
+        return Err(refused("this node has no valid number, addresses, region or zone"));
     }
     let replaced = replaced_by(topology, reports, machine, record)?;
     if NODES_MAX <= topology.members().count() - replaced.len()
@@ -124,9 +125,12 @@ fn admit(
     };
     let id = id.ok_or_else(|| refused(format!("the number {machine} was used too often")))?;
 
-    // The replaced members begin to leave. An applicant without a zone takes over theirs.
+    // The replaced members begin to leave. An applicant without a region or a zone takes over theirs.
     let mut record = NodeRecord { state: NodeState::Joining, ..record.clone() };
     for node in replaced {
+        if record.region.is_empty() {
+            record.region.clone_from(&topology.nodes[&node].region);
+        }
         if record.zone.is_empty() {
             record.zone.clone_from(&topology.nodes[&node].zone);
         }

@@ -1,7 +1,8 @@
 //! Finds the leaders of shards without a replica on this node, and moves leaders to the clients.
 //!
 //! A transaction is fastest if its node leads the system shard and the shards of its rows. So the system shard follows
-//! the node that begins most transactions, and the other shards follow the system shard.
+//! the node that begins most transactions, and the other shards follow the system shard. If the cluster has a
+//! home region, all leaders return to it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ pub(super) struct Leaders {
     /// Transactions in a second, in the last window.
     pub(super) rate: Cell<u64>,
     /// The node that should lead, and since when.
-    home: Cell<Option<(NodeId, Mono)>>,
+    centre: Cell<Option<(NodeId, Mono)>>,
 }
 
 /// Records the leaders in the report of a node, for shards without a replica here.
@@ -69,36 +70,46 @@ pub(super) fn check(shared: &Rc<Shared>) {
         leaders.rate.set((source.begun() - before).saturating_mul(1_000) / ms);
         leaders.window.set((now, source.begun()));
     }
-    let is_on = shared.tuning.borrow().placement.leaders_follow_clients && !shared.draining.get();
-    let home = shared.host(SYSTEM_SHARD).filter(|_| is_on).and_then(|system| home(shared, &system));
-    let since = leaders.home.get().filter(|(known, _)| Some(*known) == home).map(|(_, at)| at);
-    leaders.home.set(home.map(|home| (home, since.unwrap_or(now))));
-    let Some(home) =
-        home.filter(|_| since.is_some_and(|at| knob::leader_move_after() <= now.since(at)))
-    else {
+    let system = shared.host(SYSTEM_SHARD).filter(|_| !shared.draining.get());
+    let centre = system.and_then(|system| centre(shared, &system));
+    let since = leaders.centre.get().filter(|(known, _)| Some(*known) == centre).map(|(_, at)| at);
+    leaders.centre.set(centre.map(|centre| (centre, since.unwrap_or(now))));
+    let centre =
+        centre.filter(|_| since.is_some_and(|at| knob::leader_move_after() <= now.since(at)));
+    let is_away = shared.topology().is_away(shared.me());
+    if centre.is_none() && !is_away {
         return;
-    };
-    for host in shared.all_hosts() {
+    }
+    for host in shared.all_hosts().into_iter().filter(|host| host.replica.is_serving()) {
         // A transfer just after an election would be one more interruption.
-        let is_settled =
-            knob::leader_move_after() <= shared.recovery.elections.term_age(host.shard, now);
-        if is_settled && host.replica.is_serving() && can_lead(shared, &host, home) {
-            let shared = Rc::clone(shared);
-            shared
-                .step
-                .clone()
-                .spawn_detached(async move { hand_over(&shared, &host, home).await });
+        if shared.recovery.elections.term_age(host.shard, now) < knob::leader_move_after() {
+            continue;
         }
+        let topology = shared.topology();
+        let at_home = topology.gateways().filter(|node| is_away && !topology.is_away(*node));
+        let Some(to) =
+            centre.into_iter().chain(at_home).find(|node| can_lead(shared, &host, *node))
+        else {
+            continue;
+        };
+        let shared = Rc::clone(shared);
+        shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
     }
 }
 
-/// Returns the other node that should lead the shards of this one, if there is any.
-fn home(shared: &Shared, system: &ShardHost) -> Option<NodeId> {
+/// Returns the other node that should lead the shards of this one because of its clients, if there is any.
+fn centre(shared: &Shared, system: &ShardHost) -> Option<NodeId> {
+    if !shared.tuning.borrow().placement.leaders_follow_clients {
+        return None;
+    }
+    let topology = shared.topology();
+    let is_near = |node: &NodeId| !topology.is_away(*node);
     if system.group.leads().is_none() {
-        return system.group.leader().filter(|leader| *leader != shared.me());
+        return system.group.leader().filter(|leader| *leader != shared.me()).filter(is_near);
     }
     let health = shared.recovery.health.borrow();
-    let candidates = health.peers().filter(|(node, _)| can_lead(shared, system, *node));
+    let candidates =
+        health.peers().filter(|(node, _)| is_near(node) && can_lead(shared, system, *node));
     let (node, busiest) =
         candidates.max_by_key(|(_, report)| report.connection.transactions_per_s)?;
     busiest.connection.has_the_clients_of(health.connection).then_some(node)

@@ -193,6 +193,7 @@ fn report(shared: &Shared) -> HealthReport {
         delay: health.stall_delay.frequent(),
         was_slow: health.was_slow(shared.step.now().mono),
         replicas,
+        sessions: sessions_if_ready(shared),
         revision: shared.topology().revision,
         version_max: shared.config.version_max,
         connection: super::delays::reported_connection(&health),
@@ -200,6 +201,14 @@ fn report(shared: &Shared) -> HealthReport {
         sync_delay: health.sync_delay.expected(),
         read_delay: health.read_delay.expected(),
     }
+}
+
+/// Returns the number of sessions, if the node accepts new clients and can serve them.
+pub(super) fn sessions_if_ready(shared: &Shared) -> Option<u32> {
+    let is_ready =
+        shared.serving.get() && !shared.draining.get() && !shared.recovery.is_unready.get();
+    let count = shared.instance.borrow().as_ref().filter(|_| is_ready)?.session_count();
+    Some(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 /// Refuses new clients while no majority is reachable, so that they try another node at once. Without a leader the
@@ -507,12 +516,12 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
         let status = host.group.status();
         let matched = status.matching.get(&id).copied().flatten().filter(|at| at.term == term)?;
         (status.committed?.index <= matched.index + knob::successor_lag_max()).then_some((
-            (peer.space, peer.was_slow),
+            (peer.space, peer.connection.is_away, peer.was_slow),
             id,
             reason,
         ))
     });
-    // Prefer the best space level, then a peer that was not slow recently, then the lowest id.
+    // Prefer the best space level, then the home region, then a peer that was not slow recently, then the lowest id.
     // All shards choose the same node, so their leaders stay together.
     candidates.min().map(|(_, id, reason)| (id, reason))
 }

@@ -10,7 +10,7 @@ use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
-use super::{leaders, topology};
+use super::{leaders, monitor, topology};
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
 use shardforge_kv::knob;
 use shardforge_kv::raft::Progress;
@@ -35,6 +35,9 @@ pub(super) fn reports(shared: &Shared) -> NodeReports {
     let full =
         spaces.chain([(shared.me(), own_space)]).filter(|(_, space)| SpaceLevel::Full <= *space);
     reports.full = full.map(|(id, _)| id).collect();
+    let sessions = health.peers().map(|(id, report)| (id, report.sessions));
+    let sessions = sessions.chain([(shared.me(), monitor::sessions_if_ready(shared))]);
+    reports.sessions = sessions.filter_map(|(id, count)| Some((id, count?))).collect();
     let replicas = health.peers().flat_map(|(_, report)| &report.replicas);
     let local_sizes = shared.all_hosts().into_iter().map(|host| (host.shard, host.bytes.get()));
     for (shard, bytes) in

@@ -50,7 +50,7 @@ fn may_split(shared: &Shared, topology: &Topology) -> bool {
 fn busy_shards(shared: &Shared, hosts: &[Rc<ShardHost>], window: Duration) -> Vec<(ShardId, u16)> {
     let topology = shared.topology();
     let rate_max = shared.tuning.borrow().placement.shard_commits_max;
-    let has_room = usize::from(topology.factor) < topology.in_state(NodeState::Active).count();
+    let has_room = topology.voter_count() < topology.in_state(NodeState::Active).count();
     let commits_max = rate_max.saturating_mul(window.as_millis() as u64) / 1_000;
     let samples = hosts.iter().map(|host| (host.shard, host.replica.take_commits()));
     let busy = samples.filter(|(_, sample)| has_room && 0 < rate_max && commits_max < sample.count);

@@ -141,10 +141,13 @@ pub(super) async fn edit<T>(
     Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "the topology changes too often"))
 }
 
-/// Writes this node's addresses and zone to a topology. A node that starts without a zone keeps its former one.
+/// Writes this node's addresses, region and zone to a topology. A node that starts without a region or a zone keeps its former one.
 pub(super) fn describe(shared: &Shared, topology: &mut Topology) {
     if let Some(record) = topology.nodes.get_mut(&shared.me()) {
         record.member.clone_from(&shared.membership.borrow().my_member);
+        if !shared.config.region.is_empty() {
+            record.region.clone_from(&shared.config.region);
+        }
         if !shared.config.zone.is_empty() {
             record.zone.clone_from(&shared.config.zone);
         }

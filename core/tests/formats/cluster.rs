@@ -14,7 +14,7 @@ use shardforge_core::replica::machine::Retirement;
 use shardforge_core::shard::merge::{Merge, Merges};
 use shardforge_core::shard::split::Split;
 use shardforge_core::shard::topology::{
-    Member, NodeRecord, NodeState, Replicas, ShardRecord, Topology,
+    Home, Member, MoveReason, NodeRecord, NodeState, Replicas, ShardRecord, Survival, Topology,
 };
 use shardforge_core::sql::protocol::ScramVerifier;
 use shardforge_core::storage::log::LogPosition;
@@ -53,7 +53,16 @@ fn cluster() -> ClusterRecord {
 pub fn topology() -> Topology {
     let states = [NodeState::Active, NodeState::Removed, NodeState::Joining];
     let nodes = members().into_iter().zip(states).map(|((id, member), state)| {
-        (id, NodeRecord { member, zone: "a".to_owned(), state, directory: 77 })
+        (
+            id,
+            NodeRecord {
+                member,
+                region: "east".to_owned(),
+                zone: "a".to_owned(),
+                state,
+                directory: 77,
+            },
+        )
     });
     let [voters, learners] = [1, 3].map(|machine| [NodeId::machine(machine)].into());
     let settled = Replicas { voters, learners };
@@ -61,13 +70,18 @@ pub fn topology() -> Topology {
         revision: 9,
         version: ClusterVersion::FIRST,
         factor: 3,
+        home: Some(Home { region: "east".to_owned(), survival: Survival::Region }),
         nodes: nodes.collect(),
         shards: [(ShardId(1), ShardRecord { settled: settled.clone(), moving: None })].into(),
         reserved: (5, 4),
         splits: Vec::new(),
         merges: Default::default(),
     };
-    topology.begin_move(ShardId(1), Replicas { voters: settled.all(), ..Replicas::default() });
+    topology.begin_move(
+        ShardId(1),
+        Replicas { voters: settled.all(), ..Replicas::default() },
+        MoveReason::Bytes,
+    );
     topology
 }
 

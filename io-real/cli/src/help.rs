@@ -46,6 +46,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("node keep", &["node keep 3"]),
     ("cluster finalize", &["cluster finalize", "cluster finalize --without 3"]),
     ("cluster set-factor", &["cluster set-factor 5"]),
+    ("cluster set-home", &["cluster set-home east", "cluster set-home east --survive region"]),
+    ("cluster unset-home", &["cluster unset-home"]),
     ("shard split", &["shard split 1", "shard split 1 --at 20000"]),
     ("shard merge", &["shard merge 2 3"]),
     ("recover inventory", &["recover inventory --data d1 > n1.json"]),

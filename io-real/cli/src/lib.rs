@@ -136,6 +136,9 @@ pub struct Start {
     /// Peer addresses of some members, or of all first nodes of a new cluster, including this one
     #[arg(long, value_name = "P1,P2,P3", value_delimiter = ',')]
     pub join: Vec<String>,
+    /// Nodes of one region are near each other; see `cluster set-home`
+    #[arg(long, value_name = "NAME")]
+    pub region: Option<String>,
     /// Nodes of one zone may fail together, so the replicas of a shard go to different zones
     #[arg(long, value_name = "NAME")]
     pub zone: Option<String>,

@@ -126,6 +126,7 @@ fn configure(flags: &Start, running_memory_bytes: Option<usize>) -> Result<Setti
     let mut layer = Layer::default();
     for (flag, key, value) in [
         ("--node-id", "cluster.node_id", &flags.node_id),
+        ("--region", "cluster.region", &flags.region),
         ("--zone", "cluster.zone", &flags.zone),
         ("--certs", "security.certificate_directory", &flags.certs),
         ("--data", "cluster.data_directory", &flags.data),
@@ -445,6 +446,7 @@ fn core_config(
         election_timeout_ms: settings.election_timeout_ms,
         heartbeat_interval_ms: settings.heartbeat_interval_ms,
         replication_factor: settings.replication_factor,
+        region: settings.region.clone(),
         zone: settings.zone.clone(),
         version_max: settings.version_max,
         initial_shard_count: settings.shard_count,

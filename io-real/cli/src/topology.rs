@@ -1,4 +1,4 @@
-//! The commands `node`, `cluster` and `shard`: they change the members, the version, the replication factor and the shards.
+//! The commands `node`, `cluster` and `shard`: they change the members, the version, the replication factor, the home region and the shards.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -7,9 +7,10 @@ use clap::Subcommand;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{CancelRemoval, Finalize, OperatorCall, RemoveNode, SetFactor};
-use shardforge_core::node::admin::{MergeShards, SplitShard};
+use shardforge_core::node::admin::{MergeShards, SetHome, SplitShard};
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
+use shardforge_core::shard::topology::{Home, Survival};
 
 use crate::data::perform;
 use crate::duration;
@@ -104,6 +105,22 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
+    /// Choose the region of the leaders, and the loss that the shards survive
+    SetHome {
+        /// The name that its nodes have in --region
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        region: String,
+        /// With `zone` all voters are at home; with `region` each commit needs a second region
+        #[arg(long, value_name = "LOSS", default_value = "zone", value_parser = ["zone", "region"])]
+        survive: String,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Let the leaders be in any region again
+    UnsetHome {
+        #[command(flatten)]
+        target: Target,
+    },
 }
 
 impl ClusterCommand {
@@ -120,6 +137,18 @@ impl ClusterCommand {
                 CALL_TIMEOUT,
                 |never| match never {},
                 |()| format!("set factor={factor}"),
+            ),
+            Self::SetHome { region, survive, target } => {
+                let line = format!("set home={region} survive={survive}");
+                let survival = if survive == "region" { Survival::Region } else { Survival::Zone };
+                let request = SetHome(Some(Home { region, survival }));
+                target.perform(request, CALL_TIMEOUT, |never| match never {}, |()| line)
+            }
+            Self::UnsetHome { target } => target.perform(
+                SetHome(None),
+                CALL_TIMEOUT,
+                |never| match never {},
+                |()| "unset home".to_owned(),
             ),
         }
     }

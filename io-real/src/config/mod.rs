@@ -93,6 +93,8 @@ pub struct Settings {
     pub compression: bool,
     /// Number of voters of a shard.
     pub replication_factor: usize,
+    /// The region of the node. Empty if it has none.
+    pub region: String,
     /// The zone of the node. Empty if it has none.
     pub zone: String,
     /// The newest cluster version that the node supports.
@@ -332,6 +334,7 @@ impl Reading<'_> {
             gc_ttl_sec: self.value("storage.gc_ttl_sec")?,
             compression: self.text("storage.compression")?.as_deref() != Some("none"),
             replication_factor: self.value("replication.factor")?,
+            region: self.text("cluster.region")?.unwrap_or_default(),
             zone: self.text("cluster.zone")?.unwrap_or_default(),
             version_max: self
                 .optional(self.config.get("cluster.max_version"))?

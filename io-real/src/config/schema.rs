@@ -74,6 +74,7 @@ pub const KEYS: &[Key] = &[
     key("cluster.bind_address", ANY, "127.0.0.1:5432", Change::AtRestart),
     key("cluster.advertise_address", ANY, "", Change::AtRestart),
     key("cluster.cluster_members", Kind::List, "", Change::AtRestart),
+    key("cluster.region", ANY, "", Change::AtRestart),
     key("cluster.zone", ANY, "", Change::AtRestart),
     key("cluster.dead_after_sec", Kind::Integer(2, 31_536_000), "300", Change::AtOnce),
     key("cluster.memory_size", Kind::Bytes(192 * MIB, TIB), "", Change::AtRestart),

@@ -118,6 +118,8 @@ pub struct Connection {
     pub cut_links: u32,
     /// The number of transactions that it begins in a second.
     pub transactions_per_s: u64,
+    /// Whether the cluster has a home region, and the node is in another one.
+    pub is_away: bool,
 }
 
 impl Connection {
@@ -127,9 +129,10 @@ impl Connection {
     }
 
     /// Whether another node should lead instead: it has fewer cut links, or is much nearer to a majority. A distant node with
-    /// most clients is still the best leader for them.
+    /// most clients is still the best leader for them, and so is one in the home region.
     pub fn is_worse_than(self, other: Self) -> bool {
-        let is_distant = is_much_longer(self.quorum_distance, other.quorum_distance);
+        let is_distant = is_much_longer(self.quorum_distance, other.quorum_distance)
+            && other.is_away <= self.is_away;
         other.cut_links < self.cut_links
             || other.cut_links == self.cut_links && is_distant && !self.has_the_clients_of(other)
     }
@@ -150,6 +153,8 @@ pub struct HealthReport {
     pub was_slow: bool,
     /// Its replicas.
     pub replicas: BTreeMap<ShardId, ReplicaHealth>,
+    /// The number of its sessions. `None` if it accepts no new client, or cannot serve one.
+    pub sessions: Option<u32>,
     /// The revision of its topology.
     pub revision: u64,
     /// The newest cluster version that its program supports.

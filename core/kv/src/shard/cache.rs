@@ -16,6 +16,7 @@ pub struct ShardCache {
     map: RefCell<ShardMap>,
     leaders: RefCell<BTreeMap<ShardId, NodeId>>,
     has_new_leader: Cell<bool>,
+    regions: RefCell<BTreeMap<NodeId, String>>,
 }
 
 impl ShardCache {
@@ -25,6 +26,7 @@ impl ShardCache {
             map: RefCell::new(map),
             leaders: RefCell::default(),
             has_new_leader: Cell::new(false),
+            regions: RefCell::default(),
         }
     }
 
@@ -47,6 +49,14 @@ impl ShardCache {
             .borrow_mut()
             .retain(|shard, leader| holders(*shard).is_none_or(|nodes| nodes.contains(leader)));
         self.map.borrow_mut().set_replicas(|shard| holders(shard).map(Vec::from_iter));
+        self.regions
+            .replace(topology.members().map(|(id, record)| (id, record.region.clone())).collect());
+    }
+
+    /// Whether two nodes are in one region.
+    pub fn are_near(&self, node: NodeId, other: NodeId) -> bool {
+        let regions = self.regions.borrow();
+        regions.get(&node) == regions.get(&other)
     }
 
     /// Replaces retired shards by their children. The leader of a parent is their probable first one.

@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::topology::{ShardRecord, Topology};
+use super::topology::{MoveReason, ShardRecord, Topology};
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
 
@@ -100,7 +100,7 @@ impl Topology {
         let [low, high] =
             merge.ids().map(|id| self.shards.get(&id).map(|record| record.settled.clone()));
         if let Some(replicas) = low.filter(|low| Some(low) != high.as_ref()) {
-            self.begin_move(parents[1].0, replicas);
+            self.begin_move(parents[1].0, replicas, MoveReason::Merge);
         }
         merge
     }

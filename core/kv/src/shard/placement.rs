@@ -1,11 +1,11 @@
 //! Placement: chooses the nodes of each shard's replicas. It is a pure function of the topology and the nodes' reports.
 //!
-//! The priorities are: restore the replication factor and empty leaving nodes, spread voters over zones, level bytes.
+//! The priorities are: restore the replication factor and empty leaving nodes, spread voters over regions and zones, level bytes.
 //! Moves in progress count as done.
 //!
 //! # Invariants
 //!
-//! * A move for bytes lowers the variance of the nodes' loads and does not crowd a zone. So moves end.
+//! * A move for bytes lowers the variance of the nodes' loads and does not crowd a region or a zone. So moves end.
 //! * A voter that is dead or leaving is only dropped for a replacement, or if there are more voters than the factor.
 //!
 //! # Source
@@ -18,12 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::map::DATA_SHARDS_MAX;
-use super::topology::{NodeState, Replicas, ShardRecord, Topology};
+use super::topology::{MoveReason, NodeState, Replicas, ShardRecord, Survival, Topology};
 use crate::knob;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 
 /// Voters of the system shard in a cluster with at least so many nodes.
 const SYSTEM_VOTERS: usize = 5;
+/// The crowding of a voter away from home. It outweighs that of any number of voters in one zone.
+const AWAY_CROWDING: usize = 16;
 /// Added to the size of each shard, so that small shards are levelled by their number.
 const SHARD_BYTES_MIN: u64 = 16 << 20;
 
@@ -70,6 +72,8 @@ pub struct NodeReports {
     pub full: BTreeSet<NodeId>,
     /// The size of each shard in bytes, if it is known.
     pub bytes: BTreeMap<ShardId, u64>,
+    /// The nodes that accept new clients, each with the number of its sessions.
+    pub sessions: BTreeMap<NodeId, u32>,
 }
 
 impl NodeReports {
@@ -95,16 +99,16 @@ pub fn decide(topology: &mut Topology, reports: &NodeReports, policy: &Policy) {
     let mut planner = Planner::new(topology, reports, policy);
     for shard in &shards {
         let to = planner.repaired(*shard);
-        planner.begin(*shard, to);
+        planner.begin(*shard, to, MoveReason::Members);
     }
     for shard in &shards {
         if let Some(to) = planner.spread(*shard) {
-            planner.begin(*shard, to);
+            planner.begin(*shard, to, MoveReason::Locality);
         }
     }
     // Each round begins a move, and the number of moves to each node is limited.
     while let Some((shard, to)) = planner.levelled() {
-        planner.begin(shard, to);
+        planner.begin(shard, to, MoveReason::Bytes);
     }
     for node in topology.in_state(NodeState::Stopping).collect::<Vec<_>>() {
         if reports.is_silent(node, knob::live_silence_max()) {
@@ -179,7 +183,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Begins a move, unless it changes nothing or has to wait for other moves.
-    fn begin(&mut self, shard: ShardId, to: Replicas) {
+    fn begin(&mut self, shard: ShardId, to: Replicas, reason: MoveReason) {
         let record = self.record(shard);
         if to == *record.target()
             || self.pinned.contains(&shard)
@@ -190,7 +194,7 @@ impl<'a> Planner<'a> {
         let added = &to.all() - &record.holders();
         if shard == SYSTEM_SHARD || !added.iter().any(|node| self.is_busy(*node)) {
             self.count(shard, false);
-            self.topology.begin_move(shard, to);
+            self.topology.begin_move(shard, to, reason);
             self.count(shard, true);
         }
     }
@@ -205,10 +209,47 @@ impl<'a> Planner<'a> {
             && !self.reports.is_silent(node, patience)
     }
 
-    /// Returns the number of other voters in the zone of a node.
-    fn neighbours(&self, voters: &BTreeSet<NodeId>, node: NodeId) -> usize {
-        let zone = |node: &NodeId| self.topology.nodes.get(node).map(|record| &record.zone);
-        voters.iter().filter(|other| **other != node && zone(other) == zone(&node)).count()
+    fn survival(&self) -> Option<Survival> {
+        self.topology.home.as_ref().map(|home| home.survival)
+    }
+
+    /// Returns how badly a node fits the other voters. From the worst: it shares a region, it is away from home, it shares a zone.
+    /// A shared region does not count if all voters should be at home.
+    fn crowding(&self, voters: &BTreeSet<NodeId>, node: NodeId) -> usize {
+        let topology = &*self.topology;
+        let zone = |node: NodeId| topology.nodes.get(&node).map(|record| &record.zone);
+        let near = voters
+            .iter()
+            .copied()
+            .filter(|other| *other != node && topology.region(*other) == topology.region(node));
+        let in_zone = near.clone().filter(|other| zone(*other) == zone(node)).count();
+        let in_region = if self.survival() == Some(Survival::Zone) { 0 } else { near.count() };
+        (2 * in_region + usize::from(topology.is_away(node))) * AWAY_CROWDING + in_zone
+    }
+
+    /// Returns the number of voters that a shard should have, if it can have these.
+    fn factor(&self, shard: ShardId, reachable: &BTreeSet<NodeId>) -> usize {
+        let factor = self.topology.voter_count();
+        let is_wanted = |node: &&NodeId| {
+            self.survival() != Some(Survival::Zone) || !self.topology.is_away(**node)
+        };
+        let has_spare = SYSTEM_VOTERS <= reachable.iter().filter(is_wanted).count();
+        if shard == SYSTEM_SHARD && 3 <= factor && has_spare {
+            factor.max(SYSTEM_VOTERS)
+        } else {
+            factor
+        }
+    }
+
+    /// Returns one node for each region without a voter, if the cluster has a home. Its replica serves the stale reads there.
+    fn near_readers(&self, record: &ShardRecord, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        let staying = record.target().all().into_iter().filter(|node| self.stays(record, *node));
+        let mut open = Vec::from_iter(self.open.iter().copied());
+        open.sort_by_key(|node| self.load(*node));
+        let mut served = BTreeSet::from_iter(voters.iter().map(|node| self.topology.region(*node)));
+        let is_first =
+            |node: &NodeId| self.survival().is_some() && served.insert(self.topology.region(*node));
+        staying.chain(open).filter(is_first).collect()
     }
 
     /// Returns the replicas with which a shard has its number of voters on nodes that stay.
@@ -222,12 +263,7 @@ impl<'a> Planner<'a> {
 
         // Compute the number of voters. The system shard gets more of them if there are enough nodes.
         let reachable = voters.len() + spare.len();
-        let factor = match usize::from(self.topology.factor) {
-            factor @ 3.. if shard == SYSTEM_SHARD && SYSTEM_VOTERS <= reachable => {
-                factor.max(SYSTEM_VOTERS)
-            }
-            factor => factor.max(1),
-        };
+        let factor = self.factor(shard, &(&voters | &spare));
         // An even number of voters survives no more failures than one less.
         let odd = reachable.saturating_sub(1) | 1;
         let count = match factor <= reachable {
@@ -235,12 +271,12 @@ impl<'a> Planner<'a> {
             false => record.settled.voters.len().max(odd).min(factor),
         };
 
-        // Add voters. Prefer an unused zone, then a node with a replica, then an idle node, then a low load.
+        // Add voters. Prefer an unused region or zone, then a node with a replica, then an idle node, then a low load.
         while voters.len() < count
             && let Some(best) = spare.iter().copied().min_by_key(|node| {
                 let is_new = !holders.contains(node);
                 let must_wait = is_new && self.is_busy(*node);
-                (self.neighbours(&voters, *node), is_new, must_wait, self.load(*node))
+                (self.crowding(&voters, *node), is_new, must_wait, self.load(*node))
             })
         {
             voters.extend(spare.take(&best));
@@ -251,22 +287,24 @@ impl<'a> Planner<'a> {
         going.sort_by_key(|node| !self.reports.is_live(*node));
         voters.extend(going.into_iter().take(count.saturating_sub(voters.len())));
 
-        // Remove surplus voters: dead ones first, then those that share a zone, then those with a high load.
+        // Remove surplus voters: dead ones first, then crowded ones, then those with a high load.
         while count < voters.len()
             && let Some(worst) = voters.iter().copied().max_by_key(|node| {
-                (!self.reports.is_live(*node), self.neighbours(&voters, *node), self.load(*node))
+                (!self.reports.is_live(*node), self.crowding(&voters, *node), self.load(*node))
             })
         {
             voters.remove(&worst);
         }
 
-        // All active nodes replicate the system shard. Other shards have learners only while they lack voters.
+        // All active nodes replicate the system shard. Other shards have further learners only while they lack voters.
         let mut learners = BTreeSet::new();
         if shard == SYSTEM_SHARD {
             learners.extend(self.topology.in_state(NodeState::Active));
         } else if voters.len() < factor {
             let staying = old.learners.iter().copied().filter(|node| self.stays(record, *node));
             learners.extend(staying.chain(spare));
+        } else {
+            learners.extend(self.near_readers(record, &voters));
         }
         Replicas { learners: &learners - &voters, voters }
     }
@@ -279,11 +317,11 @@ impl<'a> Planner<'a> {
             && record.settled.voters.iter().all(|node| self.reports.is_live(*node))
     }
 
-    /// Returns the replicas of a shard with one voter exchanged, and by how much this crowds its zones.
+    /// Returns the replicas of a shard with one voter exchanged, and by how much this crowds its regions and zones.
     fn exchanged(&self, shard: ShardId, from: NodeId, to: NodeId) -> (Replicas, isize) {
         let mut replicas = self.record(shard).settled.clone();
         replicas.voters.remove(&from);
-        let [before, after] = [from, to].map(|node| self.neighbours(&replicas.voters, node));
+        let [before, after] = [from, to].map(|node| self.crowding(&replicas.voters, node));
         replicas.voters.insert(to);
         if replicas.learners.remove(&to) {
             replicas.learners.insert(from);
@@ -291,12 +329,14 @@ impl<'a> Planner<'a> {
         (replicas, after.cast_signed() - before.cast_signed())
     }
 
-    /// Returns replicas that are spread over the zones better, if there are any.
+    /// Returns replicas that are spread over the regions and zones better, if there are any.
     fn spread(&self, shard: ShardId) -> Option<Replicas> {
         let voters = &self.record(shard).settled.voters;
-        let crowding = |node: &NodeId| (self.neighbours(voters, *node), self.load(*node));
+        let crowding = |node: &NodeId| (self.crowding(voters, *node), self.load(*node));
         let from = voters.iter().copied().max_by_key(crowding).filter(|_| self.is_sound(shard))?;
-        let to = self.open.difference(voters).copied().min_by_key(crowding)?;
+        let others = voters - &BTreeSet::from([from]);
+        let fit = |node: &NodeId| (self.crowding(&others, *node), self.load(*node));
+        let to = self.open.difference(voters).copied().min_by_key(fit)?;
         let (replicas, change) = self.exchanged(shard, from, to);
         (change < 0).then_some(replicas)
     }
@@ -334,7 +374,7 @@ impl<'a> Planner<'a> {
             (self.reports.weight(*shard) / 2).saturating_mul(3) < gap
                 && settled.voters.contains(&from)
                 && !settled.voters.contains(&to)
-                && settled.learners.is_empty()
+                && !settled.learners.contains(&to)
                 && self.is_sound(*shard)
                 && self.exchanged(*shard, from, to).1 <= 0
         });

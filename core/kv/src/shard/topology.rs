@@ -29,6 +29,8 @@ pub const NODES_MAX: usize = 64;
 pub const RECORDS_MAX: usize = 4_096;
 /// The highest replication factor.
 pub const FACTOR_MAX: u8 = 9;
+/// Two voters at home, two in a second region and one in a third survive the loss of a region, or of any two nodes.
+const REGION_VOTERS: usize = 5;
 
 /// The data about a node that other nodes need.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -69,12 +71,52 @@ impl fmt::Display for NodeState {
 pub struct NodeRecord {
     /// Its addresses.
     pub member: Member,
-    /// Nodes of one zone may fail together. Empty if none is configured.
+    /// The nodes of one region are near each other. Empty if none is configured.
+    pub region: String,
+    /// Nodes of one zone of a region may fail together. Empty if none is configured.
     pub zone: String,
     /// The stage of its membership.
     pub state: NodeState,
     /// The random id of the data directory with which it has joined. 0 for the nodes of `init`.
     pub directory: u64,
+}
+
+/// The largest loss that the shards should survive.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub enum Survival {
+    /// All voters are at home, so a commit stays in that region.
+    #[default]
+    Zone,
+    /// No region has a majority of the voters, so a commit needs a second region.
+    Region,
+}
+
+/// The region of the leaders.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Home {
+    /// Its name.
+    pub region: String,
+    /// It determines the places of the voters.
+    pub survival: Survival,
+}
+
+/// Why the replicas of a shard move.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum MoveReason {
+    /// A node has joined, leaves or is dead, or the shard needs another number of replicas.
+    Members,
+    /// The voters can be spread better over regions and zones.
+    Locality,
+    /// One node has many more bytes than another.
+    Bytes,
+    /// Two shards need the same replicas to merge.
+    Merge,
+}
+
+impl fmt::Display for MoveReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
 }
 
 /// The members of a shard's Raft group.
@@ -103,6 +145,8 @@ impl Replicas {
 pub struct Move {
     /// The replicas afterwards.
     pub to: Replicas,
+    /// The cause of the choice.
+    pub reason: MoveReason,
     /// The revision that has chosen them.
     pub revision: u64,
     /// The nodes of earlier choices since the shard was settled. They may have become members.
@@ -146,8 +190,10 @@ pub struct Topology {
     pub revision: u64,
     /// The version of the cluster.
     pub version: ClusterVersion,
-    /// The number of voters that a data shard should have.
+    /// The replication factor. See [`Self::voter_count`].
     pub factor: u8,
+    /// The home region, if an operator has chosen one.
+    pub home: Option<Home>,
     /// All nodes that have ever been members.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// The shards, without the children of a split in progress, and without retired ones.
@@ -196,6 +242,27 @@ impl Topology {
         self.members().filter(|(_, record)| record.state != NodeState::Joining).map(|(id, _)| id)
     }
 
+    /// Returns the number of voters that a data shard should have.
+    pub fn voter_count(&self) -> usize {
+        self.voters_for(self.home.as_ref().map(|home| home.survival).unwrap_or_default())
+    }
+
+    /// Returns the number of voters that a data shard needs to survive a loss.
+    pub fn voters_for(&self, survival: Survival) -> usize {
+        let factor = usize::from(self.factor);
+        if survival == Survival::Region { factor.max(REGION_VOTERS) } else { factor.max(1) }
+    }
+
+    /// Returns the region of a node. It is empty for a node without one.
+    pub fn region(&self, node: NodeId) -> &str {
+        self.nodes.get(&node).map_or("", |record| &record.region)
+    }
+
+    /// Whether the cluster has a home region, and a node is in another one.
+    pub fn is_away(&self, node: NodeId) -> bool {
+        self.home.as_ref().is_some_and(|home| home.region != self.region(node))
+    }
+
     /// Returns the last node with a machine number.
     pub fn named(&self, machine: u32) -> Option<NodeId> {
         self.nodes.keys().rev().copied().find(|id| id.machine_number() == machine)
@@ -223,10 +290,10 @@ impl Topology {
     }
 
     /// Chooses other replicas for a shard. The change belongs to the next revision.
-    pub fn begin_move(&mut self, shard: ShardId, to: Replicas) {
+    pub fn begin_move(&mut self, shard: ShardId, to: Replicas, reason: MoveReason) {
         let Some(record) = self.shards.get_mut(&shard) else { return };
         let abandoned = &record.holders() - &record.settled.all();
-        record.moving = Some(Move { to, revision: self.revision + 1, abandoned });
+        record.moving = Some(Move { to, reason, revision: self.revision + 1, abandoned });
     }
 
     /// Records that a shard has the replicas that `revision` has chosen, unless a later one has chosen others.

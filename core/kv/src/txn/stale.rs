@@ -172,14 +172,16 @@ impl TxnSource {
         Some(txn)
     }
 
-    /// Returns the nodes whose replica of a shard can read at a timestamp, this node first.
+    /// Returns the nodes whose replica of a shard can read at a timestamp: this node first, and then those of its region.
     fn readers(&self, shard: ShardId, at: Timestamp) -> Vec<NodeId> {
         let reports = &self.common.stale.lock().reports;
         let able = reports.iter().filter(|(_, (_, readable))| {
             readable.get(&shard).is_some_and(|range| range.contains(&at))
         });
         let mut nodes: Vec<NodeId> = able.map(|(node, _)| *node).collect();
-        nodes.sort_by_key(|node| *node != self.node);
+        nodes.sort_by_key(|node| {
+            (*node != self.node, !self.router.cache().are_near(*node, self.node))
+        });
         nodes
     }
 }

@@ -9,6 +9,7 @@ use super::super::shared::Shared;
 use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
 use super::hand_over::HandOver;
+use super::home::SetHome;
 use super::init::{Init, InitProgress, Initialised};
 use super::layout::{ClusterLayout, GetLayout, GetPulse, Pulse};
 use super::merge::MergeShards;
@@ -138,6 +139,8 @@ operator_calls! {
     Finalize => NoProgress, ClusterVersion;
     /// `shardforge cluster set-factor`: changes the replication factor.
     SetFactor => NoProgress, ();
+    /// `shardforge cluster set-home`: chooses the region of the leaders.
+    SetHome => NoProgress, ();
     /// `shardforge start --join` without a number: returns an unused one.
     ReserveNumber => NoProgress, u32;
     /// `shardforge shard split`: replaces a shard by two.

@@ -113,7 +113,7 @@ fn obstacle(topology: &Topology, reports: &NodeReports, node: NodeId) -> Option<
     let copies = topology.data_shards().map(|(_, shard)| shard.target().all().len()).max();
     // Placement may not have followed a new factor yet.
     let copies = copies.unwrap_or(1).max(topology.in_state(NodeState::Active).count());
-    let needed = copies.min(topology.factor.into());
+    let needed = copies.min(topology.voter_count());
     let others = topology.in_state(NodeState::Active).filter(|other| *other != node);
     let (live, silent): (Vec<_>, Vec<_>) = others.partition(|other| reports.is_live(*other));
     let lacks_target = |(_, shard): (_, &ShardRecord)| {

@@ -169,5 +169,7 @@ declarations! {
     #[sql(3035 pg_listening_channels() -> TEXT, Stable)]
     #[sql(3425 pg_partition_ancestors(REGCLASS) -> REGCLASS {relid: REGCLASS}, Stable)]
     #[sql(3423 pg_partition_tree(REGCLASS) -> RECORD {relid: REGCLASS, parentrelid: REGCLASS, isleaf: BOOL, level: INT4}, Stable)]
+    #[sql(14641 yb_servers() -> RECORD {host: TEXT, port: INT8, num_connections: INT8, node_type: TEXT, cloud: TEXT, region: TEXT, zone: TEXT,
+        public_ip: TEXT, uuid: TEXT}, Volatile)]
     => Implementation::SessionSet;
 }

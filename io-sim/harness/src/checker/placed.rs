@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_core::shard::topology::{NodeState, Topology};
 use shardforge_io_sim::World;
 use shardforge_io_sim::host::Host;
@@ -49,13 +49,20 @@ fn check_topology(topology: &Topology) -> Result<(), String> {
         return Err(format!("{merge:?} is not complete"));
     }
     let nodes = topology.members().count();
-    let factor = usize::from(topology.factor);
+    let factor = topology.voter_count();
     for (shard, record) in &topology.shards {
         let voters = record.settled.voters.len();
         let copies = record.settled.all().len();
+        let regions = |nodes: &BTreeSet<NodeId>| {
+            BTreeSet::from_iter(nodes.iter().map(|node| topology.region(*node))).len()
+        };
+        let all = BTreeSet::from_iter(topology.gateways());
+        // With a home, each region without a voter has a learner.
+        let near_readers =
+            topology.home.as_ref().map_or(0, |_| regions(&all) - regions(&record.settled.voters));
         let is_right = match *shard {
             SYSTEM_SHARD => copies == nodes && factor.min(nodes) <= voters + 1,
-            _ => copies == factor.min(nodes) && (voters == factor || nodes < factor),
+            _ => copies == nodes.min(factor + near_readers) && (voters == factor || nodes < factor),
         };
         if !is_right {
             return Err(format!(

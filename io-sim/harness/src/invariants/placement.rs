@@ -48,7 +48,9 @@ fn check_balance(topology: &Topology, policy: &Policy) -> Verdict {
     let count = |node| {
         topology.data_shards().filter(|shard| shard.1.settled.voters.contains(&node)).count() as u64
     };
-    let all = Vec::from_iter(topology.members().map(|(node, member)| (count(node), &member.zone)));
+    let all = Vec::from_iter(
+        topology.members().map(|(node, member)| (count(node), (&member.region, &member.zone))),
+    );
     let most = all.iter().map(|load| load.0).max().unwrap_or(0);
     // The sizes of small shards make up to a sixteenth of a node's load.
     let tolerated = 2 + most * (policy.threshold_per_mille + 100) / 1_000;

@@ -9,6 +9,7 @@ use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::shard::placement::Policy;
+use shardforge_core::shard::topology::{Home, Survival};
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
@@ -84,6 +85,29 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         }
     }
     fill_disk_of_joiner(seed, plan);
+    add_regions(seed, cluster, plan, length);
+}
+
+/// In some runs the nodes join in other regions, and an operator moves the home between them. The cluster refuses many of these.
+fn add_regions(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
+    const REGIONS: [&str; 3] = ["east", "west", "north"];
+    let rng = &mut Rng::stream(seed, "regions");
+    if !rng.chance(0.4) {
+        return;
+    }
+    REGIONS[0].clone_into(&mut cluster.config.region);
+    for (_, fault) in &mut plan.events {
+        if let Fault::Topology(Change::Join(_, place)) = fault {
+            *place = format!("{}/{place}", REGIONS[1 + rng.below(2) as usize]);
+        }
+    }
+    for _ in 0..6 {
+        let region = REGIONS[rng.below(5).saturating_sub(2) as usize].to_owned();
+        let survival = if rng.chance(0.5) { Survival::Region } else { Survival::Zone };
+        let home = rng.chance(0.9).then_some(Home { region, survival });
+        let at = length * rng.below(100) as u32 / 100;
+        plan.events.push((at, Fault::Topology(Change::Home(home))));
+    }
 }
 
 /// In some runs the node with the fewest replicas has no space for more.

@@ -127,7 +127,7 @@ fn shards_without_a_majority_do_not_stop_other_moves() {
     let of = |machines| Replicas { voters: nodes(machines), ..Replicas::default() };
     for shard in [1, 2].map(ShardId) {
         cluster.topology.shards.get_mut(&shard).unwrap().settled = of(&[3, 4, 2]);
-        cluster.topology.begin_move(shard, of(&[3, 4, 5]));
+        cluster.topology.begin_move(shard, of(&[3, 4, 5]), MoveReason::Members);
     }
     [3, 4].into_iter().for_each(|machine| cluster.silence(machine, DEAD));
     decide(&mut cluster.topology, &cluster.reports, &Policy::default());

@@ -1,0 +1,103 @@
+//! Tests of the copies that a node keeps of tables which seldom change.
+
+use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_core::node::admin::HandOver;
+use shardforge_io_sim::{Fault, World};
+
+use crate::elastic::{HOUR, SECOND, n, start, until};
+use crate::filler::inject;
+use crate::puppet::Puppet;
+
+const DATA: ShardId = ShardId(1);
+const QUERY: &str = "SELECT sum(price) FROM items WHERE id IN (1, 2, 3)";
+
+fn lead(world: &mut World, shard: ShardId, machine: u32) {
+    while world.leader_of(shard) != Some(n(machine)) {
+        if let Some(leader) = world.leader_of(shard) {
+            world.operate(leader, HandOver { shard, to: Some(n(machine)) });
+        }
+        world.run_for(SECOND / 2);
+    }
+}
+
+/// Returns a cluster whose oracle is on n1 and whose rows are on n2, with a writer at n1 and a reader at n3.
+fn begin() -> (World, Puppet, Puppet) {
+    let mut world = start(3, |cluster| {
+        cluster.config.initial_shard_count = 1;
+        cluster.config.tuning.sql.default_isolation = None;
+        cluster.config.spill_bytes = 20_000;
+    });
+    lead(&mut world, SYSTEM_SHARD, 1);
+    lead(&mut world, DATA, 2);
+    let [writer, reader] = [1, 3].map(|machine| Puppet::at(&mut world, machine));
+    writer.run(&mut world, "CREATE TABLE items (id int PRIMARY KEY, price int, name text)");
+    writer.run(&mut world, "INSERT INTO items SELECT generate_series(1, 300), 1, repeat('x', 200)");
+    (world, writer, reader)
+}
+
+/// Reads until the reader's node has a copy. It then answers while the leader of the rows is paused.
+fn copy(world: &mut World, reader: &Puppet, sum: &str) {
+    world.run_for(3 * SECOND);
+    (0..300).for_each(|_| assert_eq!(reader.ask(world, QUERY), sum));
+    let leader = world.leader_of(DATA).unwrap();
+    inject(world, Fault::Pause(leader, SECOND / 20));
+    let began = world.now();
+    assert_eq!(reader.ask(world, QUERY), sum);
+    assert!(world.now().since(began) < SECOND / 40, "the query has asked the leader");
+    world.run_for(SECOND / 10);
+}
+
+#[test]
+fn a_copy_ends_with_a_small_or_a_spilled_write() {
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    copy(world, &reader, "3");
+    writer.run(world, "UPDATE items SET price = 2 WHERE id = 1");
+    assert_eq!(reader.ask(world, QUERY), "4");
+
+    // The batches are in the shard before the lease is given.
+    writer.run(world, "BEGIN; UPDATE items SET price = 5");
+    copy(world, &reader, "4");
+    writer.run(world, "COMMIT");
+    assert_eq!(reader.ask(world, QUERY), "15");
+}
+
+#[test]
+fn a_copy_ends_with_the_term_of_its_leader() {
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    copy(world, &reader, "3");
+    inject(world, Fault::Crash(n(2), HOUR));
+    until(world, "no other node leads", |world| world.leader_of(DATA).is_some());
+    writer.run(world, "UPDATE items SET price = 2 WHERE id = 1");
+    assert_eq!(reader.ask(world, QUERY), "4");
+}
+
+#[test]
+fn a_copy_respects_the_snapshot_and_the_writes_of_its_reader() {
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    let older = Puppet::at(world, 3);
+    assert_eq!(older.ask(world, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {QUERY}")), "3");
+    writer.run(world, "UPDATE items SET price = 2 WHERE id = 1");
+    copy(world, &reader, "4");
+    assert_eq!(older.ask(world, QUERY), "3");
+
+    reader.run(world, "BEGIN ISOLATION LEVEL SERIALIZABLE; DELETE FROM items WHERE id = 2");
+    assert_eq!(reader.ask(world, QUERY), "3");
+    assert_eq!(reader.ask(world, "SELECT max(id) FROM items WHERE id < 3"), "1");
+    reader.run(world, "ROLLBACK");
+}
+
+#[test]
+fn the_reads_of_a_copy_are_serializable() {
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    writer.run(world, "CREATE TABLE totals (total int)");
+    copy(world, &reader, "3");
+    let begin = "SET transaction_retry = off; COMMIT; BEGIN ISOLATION LEVEL SERIALIZABLE";
+    assert_eq!(reader.ask(world, &format!("{begin}; {QUERY}")), "3");
+    assert_eq!(writer.ask(world, &format!("{begin}; SELECT count(*) FROM totals")), "0");
+    writer.run(world, "UPDATE items SET price = 2 WHERE id = 1; COMMIT");
+    assert_eq!(reader.ask(world, "INSERT INTO totals VALUES (3); COMMIT"), "40001");
+}

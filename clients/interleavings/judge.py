@@ -112,7 +112,7 @@ def replaced_storage(mismatch, _postgres):
     session = mismatch.session()
     steps = [event.step for event in mismatch.expected]
     starts = [step.sql for step in steps if step.session == session and step.sql.startswith("begin")]
-    rewrites = (step for step in steps if re.search(r"truncate | type bigint", step.sql))
+    rewrites = (step for step, code in zip(steps, mismatch.code()) if re.search(r"truncate | type bigint", code))
     is_fixed = bool(starts) and "repeatable read" in starts[-1]
     return is_fixed and any(step.session != session for step in rewrites)
 

@@ -211,7 +211,7 @@ impl<'a> Upsert<'a> {
                 .iter()
                 .map(copy)
                 .collect::<Option<_>>()
-                .ok_or_else(changed_in_use)?,
+                .ok_or_else(|| changed_in_use(&self.run.context))?,
         };
         self.writer.set_locked_keys(&all);
         (self.indexes, self.exclusions) = all.into_iter().partition(|at| table.indexes[*at].unique);

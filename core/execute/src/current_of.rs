@@ -26,7 +26,10 @@ pub(crate) async fn address(args: &[Datum], context: &ExecContext) -> Result<Dat
         current.snapshot.filter(|_| context.open.isolation == Isolation::ReadCommitted)
     {
         let catalog = context.catalog()?;
-        let named = access_in(&catalog, catalog.table_by_oid(table).ok_or_else(changed_in_use)?);
+        let named = access_in(
+            &catalog,
+            catalog.table_by_oid(table).ok_or_else(|| changed_in_use(context))?,
+        );
         let access = holder(&named, &row.key, context)?;
         let route = Route::Hash(access.hash_of_key(&row.key)?);
         let now = context

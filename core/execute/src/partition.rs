@@ -33,7 +33,7 @@ pub(crate) async fn destination(
             Some(partitioning) => part_for(&access, partitioning, &row, context).await?,
             None => access.descriptor.oid,
         };
-        let part = catalog.table_by_oid(oid).ok_or_else(changed_in_use)?;
+        let part = catalog.table_by_oid(oid).ok_or_else(|| changed_in_use(context))?;
         if part.is_reordered() {
             row = part.row_from(&access.descriptor, &row).into();
         }

@@ -151,7 +151,11 @@ impl Source<'_> {
             }
             KeyKind::Parent => {
                 let tables = oids.filter_map(|oid| catalog.relation_by_oid(oid)?.base_table());
-                tables.flat_map(|table| catalog.children(table)).collect()
+                let pending =
+                    |table: &TableDescriptor| Some(table.routing()?.detaching.as_ref()?.oid);
+                tables
+                    .flat_map(|table| catalog.children(table).into_iter().chain(pending(table)))
+                    .collect()
             }
             KeyKind::Tested => return None,
         })

@@ -61,7 +61,7 @@ pub use functions::{CATALOG_FUNCTIONS, implementation};
 pub use keys::WantedValues;
 pub use keys::is_key;
 pub use names::{name_of, scope, spelling};
-pub use partitions::{bound_text, constraint_text, literal as bound_literal};
+pub use partitions::{constraint_text, literal as bound_literal};
 pub use routines::routine_signature;
 pub use rows::rows;
 pub use shardforge_planner::catalog::system_views::{

@@ -130,11 +130,8 @@ fn key_texts(
 }
 
 /// `pg_class.relpartbound`.
-pub fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
-    if let Some(pending) = &part.detaching {
-        return Some(Datum::text(&pending.bound));
-    }
-    let table = catalog.parent_of(part)?;
+pub(crate) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
+    let table = catalog.table_by_oid(part.bounding_table()?)?;
     let partitioning = table.partitioning.as_ref()?;
     let shown = |at: usize, value: &Datum| {
         literal(value, partitioning.key.key_type(table, partitioning.key.columns[at].column))

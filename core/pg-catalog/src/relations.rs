@@ -541,7 +541,7 @@ fn table_class(source: &Source<'_>, line: RowBuilder, table: &TableDescriptor) -
             "r"
         },
     )
-    .bool("relispartition", table.parent.is_some() || table.detaching.is_some())
+    .bool("relispartition", table.bounding_table().is_some())
     .bool(
         "relhassubclass",
         !table.partitions().is_empty() || source.catalog.child_tables(table.oid).next().is_some(),

@@ -120,7 +120,10 @@ impl Session {
             open.catalog().await?;
             let mut modes = ConstraintModes::default();
             modes.set_all(false);
-            foreign_key::settle_deferred(&context, &modes).await
+            match foreign_key::settle_deferred(&context, &modes).await {
+                Err(error) => Err(Box::pin(context.first_error(error)).await),
+                settled => settled,
+            }
         };
         let result = Self::guarded(&inbox, expiry, self.with_notices(pin!(work))).await;
         self.conclude(&context).and(result)

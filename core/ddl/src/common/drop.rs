@@ -99,7 +99,7 @@ async fn lock_named(
         let ObjectAddress::Relation(oid) = root else { continue };
         let Some(table) = catalog.table_by_oid(*oid) else { continue };
         check_no_cursor(context, table, "DROP TABLE")?;
-        for oid in table.parent.iter().map(|parent| parent.oid).chain([table.oid]) {
+        for oid in table.bounding_table().into_iter().chain([table.oid]) {
             lock::table(context, oid).await?;
         }
     }
@@ -233,12 +233,9 @@ async fn lock_targets(
                 lock::user_type(context, oid).await?.map(|locked| Held::Row(Box::new(locked)))
             }
             ObjectAddress::Relation(oid) => match catalog.relation_by_oid(oid) {
-                Some(Relation::Table(table)) if table.parent.is_some() => {
-                    let parent = table
-                        .parent
-                        .as_ref()
-                        .map(|link| link.oid)
-                        .filter(|parent_oid| !is_target(*parent_oid));
+                Some(Relation::Table(table)) if table.bounding_table().is_some() => {
+                    let parent =
+                        table.bounding_table().filter(|parent_oid| !is_target(*parent_oid));
                     lock_partition(table, parent, context).await?
                 }
                 found => lock_relation(found, oid, context).await?,
@@ -259,7 +256,7 @@ async fn lock_relation(
     Ok(match found {
         Some(Relation::Table(_)) => lock::table(context, oid)
             .await?
-            .filter(|now| now.value.parent.is_none())
+            .filter(|now| now.value.bounding_table().is_none())
             .map(Held::Table),
         Some(Relation::View(_)) => {
             let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
@@ -279,10 +276,12 @@ async fn lock_partition(
     kept: Option<u32>,
     context: &ExecContext,
 ) -> Result<Option<Held>, SqlError> {
-    if let Some(parent) = &part.parent {
-        lock::table(context, parent.oid).await?;
+    if let Some(parent) = part.bounding_table() {
+        lock::table(context, parent).await?;
     }
-    let now = lock::table(context, part.oid).await?.filter(|now| now.value.parent == part.parent);
+    let now = lock::table(context, part.oid)
+        .await?
+        .filter(|now| now.value.bounding_table() == part.bounding_table());
     Ok(now.map(|_| Held::Partition(part.oid, kept)))
 }
 

@@ -38,7 +38,9 @@ pub(crate) async fn create_index(
     };
     let catalog = context.open.catalog().await?;
     let table = &locked.value;
-    check_no_cursor(context, table, "CREATE INDEX")?;
+    for part in catalog.partition_tree(table) {
+        check_no_cursor(context, part, "CREATE INDEX")?;
+    }
 
     // Describe the index, and choose a free name.
     let (columns, options) = keys::describe(create, table, context)?;

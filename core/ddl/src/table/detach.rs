@@ -18,9 +18,9 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_execute::foreign_key::settle_table;
 use shardforge_parser::ast::{self, ObjectName};
-use shardforge_pg_catalog::{bound_text, constraint_text};
+use shardforge_pg_catalog::constraint_text;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::partition::{ParentTable, Partitioning, PendingDetach};
+use shardforge_planner::catalog::partition::{ParentTable, Partitioning};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::execution::ExecContext;
@@ -50,7 +50,7 @@ fn named_partition(
     context: &ExecContext,
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let part = names::table(context, catalog, name)?;
-    if part.parent.as_ref().map(|link| link.oid).or(part.former_parent()) == Some(parent.oid) {
+    if part.bounding_table() == Some(parent.oid) {
         return Ok(part);
     }
     let message = format!("relation \"{name}\" is not a partition of relation \"{}\"", parent.name);
@@ -94,14 +94,17 @@ pub(crate) async fn detach(
     let link = change.new.parent.take().unwrap_or_default();
     if concurrently {
         keep_bounds(&mut change).await?;
-        let bound = bound_text(&catalog, &part);
-        let bound = bound.as_ref().and_then(Datum::as_str).unwrap_or_default().to_owned();
-        change.new.detaching = Some(Box::new(PendingDetach { parent: link, bound }));
+        change.new.detaching = Some(Box::new(link));
         context.facts.objects.pending_detach.set(Some(part.oid));
+        partition::change_parts(parent.oid, context, |partitioning| {
+            partitioning.detaching =
+                partitioning.parts.extract_if(.., |listed| listed.oid == part.oid).next();
+        })
+        .await?;
     } else {
         remove_inherited_triggers(&mut change.new, &link);
+        partition::remove(parent.oid, part.oid, context).await?;
     }
-    partition::remove(parent.oid, part.oid, context).await?;
     change.finish().await?;
     check_unreferenced(&parent, &part, context).await
 }
@@ -113,8 +116,8 @@ fn check_concurrent(parent: &TableDescriptor, catalog: &Catalog) -> Result<(), S
             "cannot detach partitions concurrently when a default partition exists",
         ));
     }
-    let mut tables = catalog.tables(parent.database);
-    let Some(pending) = tables.find(|table| table.former_parent() == Some(parent.oid)) else {
+    let pending = parent.routing().and_then(|partitioning| partitioning.detaching.as_ref());
+    let Some(pending) = pending.and_then(|pending| catalog.table_by_oid(pending.oid)) else {
         return Ok(());
     };
     let message = format!(
@@ -241,8 +244,9 @@ async fn release(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
     settle_table(oid, context).await?;
     foreign_key::raise_versions(oid, 0, context).await?;
     let mut change = TableChange::new(context, lock_again(oid, context).await?);
-    if let Some(pending) = change.new.detaching.take() {
-        remove_inherited_triggers(&mut change.new, &pending.parent);
+    if let Some(link) = change.new.detaching.take() {
+        remove_inherited_triggers(&mut change.new, &link);
+        partition::remove(link.oid, oid, context).await?;
     }
     change.finish().await
 }

@@ -49,7 +49,7 @@ pub(super) async fn lock_in(
     })
 }
 
-async fn change_parts(
+pub(super) async fn change_parts(
     table: u32,
     context: &ExecContext,
     change: impl FnOnce(&mut Partitioning),
@@ -217,7 +217,8 @@ pub(super) fn is_bound_implied(
 /// Removes a partition from the descriptor of its table.
 pub(crate) async fn remove(table: u32, part: u32, context: &ExecContext) -> Result<(), SqlError> {
     change_parts(table, context, |partitioning| {
-        partitioning.parts.retain(|partition| partition.oid != part)
+        partitioning.parts.retain(|partition| partition.oid != part);
+        partitioning.detaching.take_if(|partition| partition.oid == part);
     })
     .await
 }

@@ -271,7 +271,7 @@ async fn check_free(
     };
 
     // The bound must not overlap that of another partition.
-    for other in &partitioning.parts {
+    for other in partitioning.bounded() {
         context.tick(1).await;
         let overlaps = match (bound, &other.bound) {
             (_, PartitionBound::List(values)) => {

@@ -159,7 +159,7 @@ pub(crate) fn check_attachable(
         .unwrap_or(0);
 
     // The table must be a plain one outside any inheritance. The link must not be circular or too deep.
-    if table.parent.is_some() || table.detaching.is_some() {
+    if table.bounding_table().is_some() {
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is already a partition"));
     } else if table.of_type.is_some() {
         return fails(

@@ -2,6 +2,7 @@
 
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
+use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
@@ -35,7 +36,7 @@ pub(crate) fn holder(
     }
     let catalog = context.catalog()?;
     let found = catalog.partition_tree(&access.descriptor).find(|partition| stores(partition, key));
-    found.map(|partition| access_in(&catalog, partition)).ok_or_else(changed_in_use)
+    found.map(|partition| access_in(&catalog, partition)).ok_or_else(|| changed_in_use(context))
 }
 
 /// Whether a key belongs to this table. Each key begins with the id of its table.
@@ -43,7 +44,11 @@ pub(crate) fn stores(table: &TableDescriptor, key: &Key) -> bool {
     key.0.starts_with(&table.id.0.to_be_bytes())
 }
 
-pub(crate) fn changed_in_use() -> SqlError {
+/// The error for a partition that has ended during a statement. Another transaction can end it only if it has missed this node's locks.
+pub(crate) fn changed_in_use(context: &ExecContext) -> SqlError {
+    if !context.open.has_changed_catalog() {
+        return TxnError::Serialization("a partition has changed after its lock was lost").into();
+    }
     SqlError::new(
         sqlstate::OBJECT_IN_USE,
         "a partition has changed while a query of this session used it",

@@ -129,7 +129,7 @@ impl PartitionScanners {
             let (part, at) = catalog
                 .table_by_oid(oid)
                 .and_then(|part| Some((part, part.index_copy(index.oid)?)))
-                .ok_or_else(changed_in_use)?;
+                .ok_or_else(|| changed_in_use(&run.context))?;
             work::charge(work::ROW * wanted.len() as u64);
             let converted = scan.for_part(whole, part);
             scanners.add_unplanned(Scanner::lookup(

@@ -19,7 +19,7 @@ use super::foreign_key::ForeignKeyDescriptor;
 use super::index::IndexOptions;
 use super::inheritance::Inheritance;
 use super::objects::{MaterializedView, TypeRules};
-use super::partition::{ParentTable, Partitioning, PendingDetach};
+use super::partition::{ParentTable, Partitioning};
 use super::publication::PublicationEntry;
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
@@ -288,9 +288,9 @@ pub struct TableDescriptor {
     /// Set for a partition.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parent: Option<ParentTable>,
-    /// Set for a former partition between the two transactions of DETACH CONCURRENTLY.
+    /// The link of a former partition between the two transactions of DETACH CONCURRENTLY.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub detaching: Option<Box<PendingDetach>>,
+    pub detaching: Option<Box<ParentTable>>,
     /// Its parents by INHERITS.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inheritance: Inheritance,

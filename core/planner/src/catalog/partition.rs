@@ -40,6 +40,9 @@ pub struct Partitioning {
     /// Its partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub parts: Vec<TablePartition>,
+    /// The former partition between the two transactions of DETACH CONCURRENTLY. It has no rows of the table, but keeps its bound.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub detaching: Option<TablePartition>,
 }
 
 /// One partition in the descriptor of its table.
@@ -96,16 +99,6 @@ pub struct ParentTable {
     pub is_reordered: bool,
 }
 
-/// The former place of a partition that older transactions may still use through its table. New statements see two separate tables.
-#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PendingDetach {
-    /// Its link to the table.
-    pub parent: ParentTable,
-    /// Its bound, as `pg_class.relpartbound` shows it.
-    pub bound: String,
-}
-
 /// Compares an end of a range with a whole key.
 fn compare(end: &[RangeEnd<Datum>], key: &[Datum]) -> Ordering {
     let each = |(end, value): (&RangeEnd<Datum>, &Datum)| match end {
@@ -129,6 +122,7 @@ impl Partitioning {
             key: IndexDescriptor { id, oid, name, unique, primary, constraint, columns, options },
             byte_keys: Vec::new(),
             parts: Vec::new(),
+            detaching: None,
         }
     }
 
@@ -148,9 +142,18 @@ impl Partitioning {
         self.parts.last().filter(|part| part.bound == PartitionBound::Default).map(|part| part.oid)
     }
 
+    /// Returns the partitions, and the one whose detach is pending.
+    pub fn bounded(&self) -> impl Iterator<Item = &TablePartition> {
+        self.parts.iter().chain(&self.detaching)
+    }
+
+    fn bounded_mut(&mut self) -> impl Iterator<Item = &mut TablePartition> {
+        self.parts.iter_mut().chain(&mut self.detaching)
+    }
+
     /// Returns the bound of the partition with an OID.
     pub fn bound_of(&self, oid: u32) -> Option<&PartitionBound<Datum>> {
-        self.parts.iter().find(|part| part.oid == oid).map(|part| &part.bound)
+        self.bounded().find(|part| part.oid == oid).map(|part| &part.bound)
     }
 
     fn hash(&self, key: &[Datum]) -> u64 {
@@ -196,7 +199,8 @@ impl TableDescriptor {
         let types = self.key_types(partitioning);
         let are_compound =
             Vec::from_iter(types.map(|ty| matches!(ty, Some(DataType::Compound(_)))));
-        let parts = self.partitioning.iter_mut().flat_map(|partitioning| &mut partitioning.parts);
+        let parts =
+            self.partitioning.iter_mut().flat_map(|partitioning| partitioning.bounded_mut());
         for (at, value) in parts.flat_map(|part| values_mut(&mut part.bound)) {
             if let (Datum::Array(stored), Some(true)) = (&*value, are_compound.get(at)) {
                 *value = stored.items.first().cloned().unwrap_or_default();
@@ -212,7 +216,7 @@ impl TableDescriptor {
             |ty: &&DataType| ty.user_oid().is_some() && !matches!(ty, DataType::Enum(_));
         let types = Vec::from_iter(self.key_types(partitioning).map(|ty| ty.filter(has_parts)));
         let mut new = types.iter().any(Option::is_some).then(|| partitioning.clone())?;
-        for (at, value) in new.parts.iter_mut().flat_map(|part| values_mut(&mut part.bound)) {
+        for (at, value) in new.bounded_mut().flat_map(|part| values_mut(&mut part.bound)) {
             let (Some(Some(ty)), mut bytes) = (types.get(at), Vec::new()) else { continue };
             // The type may not be complete yet. The catalog then decodes the table again.
             if let (Datum::Bytea(stored), false) = (&*value, is_stored)
@@ -256,7 +260,12 @@ impl TableDescriptor {
 
     /// Returns the OID of the table from which this one is being detached.
     pub fn former_parent(&self) -> Option<u32> {
-        self.detaching.as_ref().map(|pending| pending.parent.oid)
+        self.detaching.as_ref().map(|link| link.oid)
+    }
+
+    /// Returns the OID of the table that has the bound of this one, also while its detach is pending.
+    pub fn bounding_table(&self) -> Option<u32> {
+        self.parent.as_ref().map(|link| link.oid).or(self.former_parent())
     }
 
     /// Returns the OID of the object of the partitioned table whose copy has this OID.

@@ -242,7 +242,7 @@ impl HasReferences for TableDescriptor {
         for parent in &self.inheritance.parents {
             of(relation, out).on(Normal, ObjectAddress::Relation(*parent));
         }
-        if let Some(parent) = self.parent.as_ref().map(|link| link.oid).or(self.former_parent()) {
+        if let Some(parent) = self.bounding_table() {
             of(relation, out).on(Automatic, ObjectAddress::Relation(parent));
         }
 

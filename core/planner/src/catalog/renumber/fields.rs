@@ -25,7 +25,7 @@ use crate::catalog::objects::{
     ViewField, ViewTable, ViewUse,
 };
 use crate::catalog::operator::{OperatorDescriptor, OperatorHints};
-use crate::catalog::partition::{ParentTable, Partitioning, PendingDetach, TablePartition};
+use crate::catalog::partition::{ParentTable, Partitioning, TablePartition};
 use crate::catalog::routine::{RoutineDescriptor, RoutineParameter, TriggerDescriptor};
 use crate::catalog::routine_form::{AggregateClauses, AggregateSteps, RoutineForm};
 use crate::catalog::security::{AccessControl, AccessControlKey, PolicyCondition, RowPolicy};
@@ -81,10 +81,9 @@ fields! {
     TriggerDescriptor: define(oid) follow(condition, function, clauses),
         keep(name, kind, columns, uses, arguments, enabled);
     TriggerClauses: follow(referenced), keep(tables, is_constraint, deferred, mode);
-    Partitioning: follow(key, parts), keep(strategy, byte_keys);
+    Partitioning: follow(key, parts, detaching), keep(strategy, byte_keys);
     TablePartition: follow(oid), keep(bound);
     ParentTable: follow(oid, copies), keep(is_reordered);
-    PendingDetach: follow(parent), keep(bound);
     Inheritance: follow(parents, checks), keep(columns);
     TableTuning: follow(clustered, replica, statistics), keep(parameters, is_unlogged);
     StatisticsObject: define(oid) follow(expressions, schema) each_role(owner),

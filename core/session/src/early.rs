@@ -63,6 +63,7 @@ impl Session {
         let is_possible = slot.borrow().as_ref().is_none_or(|planned| planned.may_begin_early)
             && !open.has_changed_catalog()
             && !open.has_new_tables()
+            && !open.has_refused_tables()
             && self.objects.cursors().is_empty()
             && !self.services.source.lacks_majority();
         if !is_possible || !prepared.backoff.admits() || !open.txn.begin_early(catalog.version()) {
@@ -70,6 +71,7 @@ impl Session {
         }
         let mark = self.replies.mark();
         let savepoint = open.txn.savepoint_count();
+        let draws = open.volatile.draw_count();
         let result = self.try_early(request, open).await;
 
         let confirmed = open.txn.end_early();
@@ -84,6 +86,7 @@ impl Session {
         let result = Some(result).filter(|_| outcome == Ok(EarlyOutcome::Confirmed));
         if result.is_none() {
             assert!(self.replies.rewind(mark), "the rows of an early statement were sent");
+            open.volatile.give_back(draws, &self.sequences, &self.services.common.numbers);
             if savepoint < open.txn.savepoint_count() {
                 undone = open.txn.undo_writes(savepoint).await;
                 // The next run may find a new row that it must lock before these.

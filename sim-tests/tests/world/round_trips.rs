@@ -212,3 +212,26 @@ fn an_early_insert_with_a_large_result_draws_each_number_once() {
     );
     assert_eq!(session.ask(world, "SELECT min(id), count(*) FROM log"), "1|900");
 }
+
+#[test]
+fn an_outdated_insert_leaves_no_gap_in_its_sequence() {
+    let (mut world, session, _) = third_node();
+    let insert = "INSERT INTO log (n) VALUES (1) RETURNING id";
+    for start in [500, 900] {
+        session.ask(&mut world, &format!("SELECT setval('log_id_seq', {start})"));
+        assert_eq!(session.ask(&mut world, insert), (start + 1).to_string());
+        assert_eq!(session.ask(&mut world, "SELECT max(id) - lastval() FROM log"), "0");
+    }
+}
+
+#[test]
+fn an_early_statement_waits_for_no_table_of_an_outdated_plan() {
+    let (mut world, reader, _) = third_node();
+    let world = &mut world;
+    reader.run(world, "CREATE VIEW v AS SELECT k FROM child");
+    reader.run(world, "SELECT FROM v");
+    let changer = Puppet::at(world, world.leader_of(SYSTEM_SHARD).unwrap().machine_number());
+    changer.run(world, "CREATE OR REPLACE VIEW v AS SELECT 7 AS k");
+    changer.run(world, "BEGIN; LOCK child");
+    assert_eq!(reader.ask(world, "SELECT k FROM v"), "7");
+}

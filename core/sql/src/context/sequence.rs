@@ -97,8 +97,8 @@ async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) ->
     open.check_writable_in(&sequence.schema, "nextval()")?;
     let numbers = &services.common.numbers;
     let drawn = open.draw_restarted(sequence.oid).transpose()?;
-    let drawn = drawn.or_else(|| open.volatile.draw_again(sequence.oid));
-    let value = match drawn.or_else(|| numbers.try_sequence(sequence)) {
+    let repeated = drawn.is_none().then(|| open.volatile.draw_again(sequence.oid)).flatten();
+    let value = match drawn.or(repeated).or_else(|| numbers.try_sequence(sequence)) {
         Some(value) => value,
         None => {
             context.begin_wait().await;
@@ -107,7 +107,7 @@ async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) ->
             Box::pin(numbers.refill(&services.source, sequence, version, now)).await?
         }
     };
-    open.volatile.drawn(&context.facts.sequences, sequence.oid, value);
+    open.volatile.drawn(&context.facts.sequences, sequence.oid, value, repeated.is_some());
     Ok(Datum::Int8(value))
 }
 

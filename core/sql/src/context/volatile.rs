@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::store::numbers::Numbers;
 use shardforge_value::codec::RowStamp;
 
 use shardforge_kv::knob;
@@ -22,6 +23,18 @@ struct Draw {
     value: i64,
     current: Option<i64>,
     last: Option<(u32, i64)>,
+    /// Whether the value is that of the previous attempt.
+    is_repeated: bool,
+}
+
+impl Draw {
+    /// Restores `currval` and `lastval` as they were before the call.
+    fn forget(&self, memory: &SequenceMemory) {
+        let mut values = memory.values.borrow_mut();
+        values.remove(&self.sequence);
+        values.extend(self.current.map(|value| (self.sequence, value)));
+        memory.last.set(self.last);
+    }
 }
 
 /// The effects of one transaction.
@@ -47,13 +60,13 @@ impl VolatileEffects {
         !self.is_unrepeatable.get()
     }
 
-    /// Records a number from a sequence, here and in the session.
-    pub fn drawn(&self, memory: &SequenceMemory, sequence: u32, value: i64) {
+    /// Records a number from a sequence, here and in the session. `is_repeated` is set for one of [`Self::draw_again`].
+    pub fn drawn(&self, memory: &SequenceMemory, sequence: u32, value: i64, is_repeated: bool) {
         let current = memory.values.borrow_mut().insert(sequence, value);
         let last = memory.last.replace(Some((sequence, value)));
         let mut draws = self.draws.borrow_mut();
         if draws.len() < knob::replay_draws_max() {
-            draws.push(Draw { sequence, value, current, last });
+            draws.push(Draw { sequence, value, current, last, is_repeated });
         } else {
             self.forbid_repeat();
         }
@@ -75,11 +88,23 @@ impl VolatileEffects {
 
     /// Restores `currval` and `lastval` as they were before the transaction.
     pub fn restore(&self, memory: &SequenceMemory) {
-        let mut values = memory.values.borrow_mut();
-        for draw in self.draws.borrow().iter().rev() {
-            values.remove(&draw.sequence);
-            values.extend(draw.current.map(|value| (draw.sequence, value)));
-            memory.last.set(draw.last);
+        self.draws.borrow().iter().rev().for_each(|draw| draw.forget(memory));
+    }
+
+    /// Returns the number of the recorded calls of `nextval`.
+    pub fn draw_count(&self) -> usize {
+        self.draws.borrow().len()
+    }
+
+    /// Undoes the calls of `nextval` after the first `count`, whose results no client has seen. A value leaves no gap unless another
+    /// session has drawn a later one.
+    pub fn give_back(&self, count: usize, memory: &SequenceMemory, numbers: &Numbers) {
+        for draw in self.draws.borrow_mut().drain(count..).rev() {
+            draw.forget(memory);
+            match draw.is_repeated {
+                true => self.again.borrow_mut().push_front((draw.sequence, draw.value)),
+                false => numbers.give_back(draw.sequence, draw.value),
+            }
         }
     }
 }

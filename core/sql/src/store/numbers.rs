@@ -182,6 +182,17 @@ impl Numbers {
         sequences.get_mut(&sequence.oid).filter(fresh).map(Block::draw)
     }
 
+    /// Lets a block return an unused value again, if that is the last one that was drawn from it.
+    pub fn give_back(&self, sequence: u32, value: i64) {
+        let mut sequences = self.sequences.lock();
+        if let Some(block) = sequences.get_mut(&sequence).filter(|block| block.drawn == value)
+            && let Some(before) = value.checked_sub(block.increment)
+        {
+            (block.next, block.drawn) = (value, before);
+            block.left += 1;
+        }
+    }
+
     /// Reserves the next block of a sequence, and returns its first value. So other sessions cannot use the block up first.
     /// `catalog_version` is the version at which `sequence` was read.
     ///

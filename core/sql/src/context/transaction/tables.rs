@@ -69,6 +69,11 @@ impl OpenTransaction {
             .map(|(table, _)| *table)
     }
 
+    /// Whether the statement must wait for tables whose shards have refused an earlier attempt.
+    pub fn has_refused_tables(&self) -> bool {
+        !self.refused.borrow().is_empty()
+    }
+
     /// Waits for the end of the schema changes of `first`, which [`Self::use_tables`] has returned, and of the other tables.
     /// Then reads the new catalog.
     ///
@@ -82,6 +87,8 @@ impl OpenTransaction {
         wait: LockWait,
         services: &Services,
     ) -> Result<(), SqlError> {
+        // The plan of an early statement may name a table that the newest one does not need.
+        self.txn.refuse_early()?;
         let has_snapshot = self.keeps_snapshot();
         let mode = tables.iter().find(|(table, _)| *table == first);
         let mode = mode.map_or(TableLockMode::RowExclusive, |(_, mode)| *mode);

@@ -50,6 +50,8 @@ pub enum Degradation {
     Reload(u8, u8),
     /// Whether the stores report that too many writes are waiting.
     Congested(bool),
+    /// The node measures this load, in percent. It does not become slower.
+    Load(u8),
     /// The counts of the memory of statements are drawn from this seed, and some are above the limit. `None` ends that.
     Heap(Option<u64>),
 }
@@ -157,6 +159,7 @@ impl Host {
                 self.degradations.input_time = time;
                 None
             }
+            Degradation::Load(percent) => Some(Input::LoadMeasured(percent)),
             Degradation::Heap(seed) => {
                 self.degradations.heap.draw_from(seed);
                 None

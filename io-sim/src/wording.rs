@@ -41,6 +41,9 @@ impl Fault {
             Self::Degrade(id, Degradation::SlowNode(Duration::ZERO)) => {
                 format!("{id} is fast again")
             }
+            Self::Degrade(id, Degradation::Load(percent)) => {
+                format!("{id} measures a load of {percent} %")
+            }
             Self::Degrade(id, Degradation::Congested(true)) => {
                 format!("the stores of {id} are congested")
             }
@@ -66,9 +69,10 @@ impl Fault {
             Self::Crash(id, _)
             | Self::Kill(id, _)
             | Self::Pause(id, _)
-            | Self::Degrade(id, Degradation::SlowNode(_) | Degradation::Heap(_)) => {
-                ("process", Some(*id))
-            }
+            | Self::Degrade(
+                id,
+                Degradation::SlowNode(_) | Degradation::Load(_) | Degradation::Heap(_),
+            ) => ("process", Some(*id)),
             Self::CrashAll(_)
             | Self::Outage(..)
             | Self::CrashLeader(..)

@@ -37,6 +37,13 @@ pub(crate) fn nodes(source: &Source<'_>) -> impl Iterator<Item = Row> {
             .text("peer_address", &record.member.peer_addr)
             .text("region", &record.region)
             .bool("is_home", topology.home.is_some() && !topology.is_away(id))
+            .set(
+                "load_percent",
+                reports
+                    .load_percents
+                    .get(&id)
+                    .map_or(Datum::Null, |percent| Datum::Int4((*percent).into())),
+            )
             .done()
     };
     if_permitted(source, topology.members().map(node))
@@ -122,6 +129,9 @@ pub(crate) fn shards(source: &Source<'_>) -> impl Iterator<Item = Row> {
         {
             line =
                 line.int4("first_hash", hashes.first.into()).int4("last_hash", hashes.last.into());
+        }
+        if let Some(rate) = reports.requests_per_s.get(id) {
+            line = line.int8("requests_per_s", (*rate).into());
         }
         if let Some(moving) = &record.moving {
             line = line.text("move_reason", &moving.reason.to_string());

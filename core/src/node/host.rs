@@ -55,6 +55,10 @@ pub(super) struct ShardHost {
     pub(super) measured_at: Cell<u64>,
     /// The size at which no border for a split was found.
     pub(super) indivisible: Cell<Option<u64>>,
+    /// The requests since the load was last measured.
+    pub(super) requests: Cell<u32>,
+    /// The highest of the recent numbers in a second.
+    pub(super) requests_per_s: Cell<u32>,
 }
 
 /// Opens a shard's replica from its store and its recovered log, and adds it to the node. An incomplete store is cleared
@@ -333,6 +337,8 @@ impl ShardHost {
             bytes: Cell::default(),
             measured_at: Cell::default(),
             indivisible: Cell::default(),
+            requests: Cell::new(0),
+            requests_per_s: Cell::new(0),
         })
     }
 
@@ -401,6 +407,7 @@ impl ShardHost {
             checksum: scrubber.result.get(),
             led_term: self.group.leads().filter(|_| self.replica.is_serving()),
             bytes: self.bytes.get(),
+            requests_per_s: self.requests_per_s.get(),
         }
     }
 }

@@ -127,6 +127,8 @@ pub enum Input {
     },
     /// The free space of the data directory, several times a second while it changes.
     SpaceMeasured(DiskSpace),
+    /// The share of the time in which the storage cell runs or waits for a processor has changed. It is in percent.
+    LoadMeasured(u8),
     /// The segments of the log, after each change of the free space.
     LogMeasured(Vec<SegmentFile>),
     /// The queue of the audit log has too many records of changes (`true`), or has space for them again.

@@ -1,8 +1,8 @@
 //! Finds the leaders of shards without a replica on this node, and moves leaders to the clients.
 //!
 //! A transaction is fastest if its node leads the system shard and the shards of its rows. So the system shard follows
-//! the node that begins most transactions, and the other shards follow the system shard. If the cluster has a
-//! home region, all leaders return to it.
+//! the node that begins most transactions, and the other shards follow the system shard while its leader has time for them
+//! (`shard::balance`). If the cluster has a home region, all leaders return to it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
+use shardforge_kv::shard::balance::{Balance, LedShard, NodeLoad, OVERLOAD};
 
 /// What this node has found out about leaders and load.
 #[derive(Default)]
@@ -29,6 +30,10 @@ pub(super) struct Leaders {
     pub(super) rate: Cell<u64>,
     /// The node that should lead, and since when.
     centre: Cell<Option<(NodeId, Mono)>>,
+    /// The last value of `Input::LoadMeasured`.
+    pub(super) load_percent: Cell<u8>,
+    /// The start of the overload, or the time at which it was last relieved.
+    overloaded_since: Cell<Option<Mono>>,
 }
 
 /// Records the leaders in the report of a node, for shards without a replica here.
@@ -59,42 +64,109 @@ pub(super) async fn hand_over(shared: &Shared, host: &ShardHost, to: NodeId) {
     }
 }
 
-/// Measures the load, and gives shards to the node that should lead them.
+/// Measures the load, and gives shards to the nodes that should lead them.
 pub(super) fn check(shared: &Rc<Shared>) {
     let Some(source) = shared.txns.borrow().clone() else { return };
-    let now = shared.step.now().mono;
-    let leaders = &shared.leaders;
-    let (began, before) = leaders.window.get();
-    if knob::leader_rate_window() <= now.since(began) {
-        let ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
-        leaders.rate.set((source.begun() - before).saturating_mul(1_000) / ms);
-        leaders.window.set((now, source.begun()));
-    }
+    measure(shared, source.begun());
     let system = shared.host(SYSTEM_SHARD).filter(|_| !shared.draining.get());
-    let centre = system.and_then(|system| centre(shared, &system));
-    let since = leaders.centre.get().filter(|(known, _)| Some(*known) == centre).map(|(_, at)| at);
-    leaders.centre.set(centre.map(|centre| (centre, since.unwrap_or(now))));
-    let centre =
-        centre.filter(|_| since.is_some_and(|at| knob::leader_move_after() <= now.since(at)));
+    let centre = lasting_centre(shared, system.and_then(|system| centre(shared, &system)));
+    let is_overloaded = has_lasting_overload(shared);
     let is_away = shared.topology().is_away(shared.me());
-    if centre.is_none() && !is_away {
+    if centre.is_none() && !is_overloaded && !is_away {
         return;
     }
-    for host in shared.all_hosts().into_iter().filter(|host| host.replica.is_serving()) {
-        // A transfer just after an election would be one more interruption.
-        if shared.recovery.elections.term_age(host.shard, now) < knob::leader_move_after() {
-            continue;
+    let nodes = node_loads(shared);
+    let shards = led_shards(shared, is_overloaded && !is_away);
+    let balance = Balance::new(shared.me(), &nodes, &shards);
+    let to_home = |led: &LedShard| {
+        let to = centre.filter(|centre| led.successors.contains(centre));
+        Some((led.shard, to.or(led.successors.first().copied())?))
+    };
+    let (moves, reason) = match centre {
+        _ if is_away => (shards.iter().filter_map(to_home).collect(), "it is in the home region"),
+        Some(centre) if !is_overloaded => {
+            (balance.gathered(centre), "it begins more transactions, or leads s0")
         }
-        let topology = shared.topology();
-        let at_home = topology.gateways().filter(|node| is_away && !topology.is_away(*node));
-        let Some(to) =
-            centre.into_iter().chain(at_home).find(|node| can_lead(shared, &host, *node))
-        else {
-            continue;
-        };
+        _ => (balance.spread(), "this node is overloaded"),
+    };
+    for (shard, to) in moves {
+        let Some(host) = shared.host(shard) else { continue };
+        shared.log(LogLevel::Info, format!("{to} should lead {shard}: {reason}"));
         let shared = Rc::clone(shared);
         shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
     }
+}
+
+/// Ends the window of the rates if it is over. `begun` is the number of all transactions of this node.
+fn measure(shared: &Shared, begun: u64) {
+    let now = shared.step.now().mono;
+    let (began, before) = shared.leaders.window.get();
+    if now.since(began) < knob::leader_rate_window() {
+        return;
+    }
+    let ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
+    let rate = |count: u64| count.saturating_mul(1_000) / ms;
+    shared.leaders.rate.set(rate(begun - before));
+    shared.leaders.window.set((now, begun));
+    for host in shared.hosts.borrow().values() {
+        // A rate falls slowly. Otherwise a shard could move because of one calm second.
+        let present = u32::try_from(rate(host.requests.take().into())).unwrap_or(u32::MAX);
+        host.requests_per_s.update(|earlier| present.max(earlier - earlier.div_ceil(8)));
+    }
+}
+
+/// Returns the centre if it has been the same for long enough.
+fn lasting_centre(shared: &Shared, centre: Option<NodeId>) -> Option<NodeId> {
+    let now = shared.step.now().mono;
+    let known = &shared.leaders.centre;
+    let since = known.get().filter(|(node, _)| Some(*node) == centre).map(|(_, at)| at);
+    known.set(centre.map(|centre| (centre, since.unwrap_or(now))));
+    centre.filter(|_| since.is_some_and(|at| knob::leader_move_after() <= now.since(at)))
+}
+
+/// Whether the node has been overloaded for long enough. That time then begins again, so that the reports show the moves.
+fn has_lasting_overload(shared: &Shared) -> bool {
+    let now = shared.step.now().mono;
+    let leaders = &shared.leaders;
+    let is_on = shared.tuning.borrow().placement.leaders_follow_clients;
+    let is_overloaded = is_on && OVERLOAD < u64::from(leaders.load_percent.get());
+    let since = leaders.overloaded_since.take().filter(|_| is_overloaded).unwrap_or(now);
+    let has_lasted = knob::leader_spread_after() <= now.since(since);
+    leaders.overloaded_since.set((is_overloaded && !has_lasted).then_some(since));
+    has_lasted
+}
+
+fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {
+    let load =
+        |percent: u8, transactions_per_s| NodeLoad { percent: percent.into(), transactions_per_s };
+    let health = shared.recovery.health.borrow();
+    let peers = health
+        .peers()
+        .map(|(id, report)| (id, load(report.load_percent, report.connection.transactions_per_s)));
+    peers
+        .chain([(shared.me(), load(shared.leaders.load_percent.get(), shared.leaders.rate.get()))])
+        .collect()
+}
+
+/// Returns the shards that this node leads. Their successors are at home, if the cluster has one.
+fn led_shards(shared: &Shared, keeps_system: bool) -> Vec<LedShard> {
+    let now = shared.step.now().mono;
+    let topology = shared.topology();
+    let describe = |host: Rc<ShardHost>| {
+        // A transfer just after an election would be one more interruption.
+        let is_settled =
+            knob::leader_move_after() <= shared.recovery.elections.term_age(host.shard, now);
+        let may_move = is_settled && !(keeps_system && host.shard == SYSTEM_SHARD);
+        let voters = host.group.members().membership.voter_ids().into_iter();
+        let successors = voters
+            .filter(|node| may_move && !topology.is_away(*node) && can_lead(shared, &host, *node));
+        LedShard {
+            shard: host.shard,
+            requests_per_s: host.requests_per_s.get().into(),
+            successors: successors.collect(),
+        }
+    };
+    shared.all_hosts().into_iter().filter(|host| host.replica.is_serving()).map(describe).collect()
 }
 
 /// Returns the other node that should lead the shards of this one because of its clients, if there is any.

@@ -194,6 +194,7 @@ fn report(shared: &Shared) -> HealthReport {
         was_slow: health.was_slow(shared.step.now().mono),
         replicas,
         sessions: sessions_if_ready(shared),
+        load_percent: shared.leaders.load_percent.get(),
         revision: shared.topology().revision,
         version_max: shared.config.version_max,
         connection: super::delays::reported_connection(&health),

@@ -38,12 +38,14 @@ pub(super) fn reports(shared: &Shared) -> NodeReports {
     let sessions = health.peers().map(|(id, report)| (id, report.sessions));
     let sessions = sessions.chain([(shared.me(), monitor::sessions_if_ready(shared))]);
     reports.sessions = sessions.filter_map(|(id, count)| Some((id, count?))).collect();
+    let loads = health.peers().map(|(id, report)| (id, report.load_percent));
+    reports.load_percents =
+        loads.chain([(shared.me(), shared.leaders.load_percent.get())]).collect();
     let replicas = health.peers().flat_map(|(_, report)| &report.replicas);
-    let local_sizes = shared.all_hosts().into_iter().map(|host| (host.shard, host.bytes.get()));
-    for (shard, bytes) in
-        replicas.map(|(shard, replica)| (*shard, replica.bytes)).chain(local_sizes)
-    {
-        if let Some(bytes) = bytes {
+    let local = shared.all_hosts().into_iter().map(|host| (host.shard, host.health()));
+    for (shard, replica) in replicas.map(|(shard, replica)| (*shard, *replica)).chain(local) {
+        reports.requests_per_s.extend(replica.led_term.map(|_| (shard, replica.requests_per_s)));
+        if let Some(bytes) = replica.bytes {
             let largest = reports.bytes.entry(shard).or_default();
             *largest = bytes.max(*largest);
         }

@@ -316,6 +316,7 @@ impl Node {
                 shared.halt(HaltReason::Fenced(format!("{what}: {reason}")));
             }
             Input::SpaceMeasured(space) => shared.recovery.health.borrow_mut().space = space,
+            Input::LoadMeasured(percent) => shared.leaders.load_percent.set(percent),
             Input::LogMeasured(segments) => *shared.segments.borrow_mut() = segments,
             Input::AuditBacklogChanged(is_full) => shared.audit_backlog.set(is_full),
             Input::LinkFallbackChanged { address, reason } => {

@@ -29,6 +29,7 @@ use shardforge_io_real::disk::{
 use shardforge_io_real::front::scram;
 use shardforge_io_real::logs;
 use shardforge_io_real::machine::descriptors::Descriptors;
+use shardforge_io_real::machine::load::watch_load;
 use shardforge_io_real::machine::memory::MemoryUse;
 use shardforge_io_real::metrics::Metrics;
 use shardforge_io_real::mirror::Mirrors;
@@ -491,7 +492,7 @@ async fn signals(stop: watch::Sender<bool>) {
     std::process::exit(i32::from(Exit::Error as u8));
 }
 
-/// Reports changes of the free space and of the configuration to the node. Returns the keys in use.
+/// Reports changes of the free space, of the load of this thread and of the configuration to the node. Returns the keys in use.
 fn watch_surroundings(
     flags: &Start,
     settings: &Settings,
@@ -509,6 +510,8 @@ fn watch_surroundings(
         to.send(Input::SpaceMeasured(space));
         to.send(Input::LogMeasured(list_segments(&log)));
     })?;
+    let to = node.clone();
+    watch_load(move |percent| to.send(Input::LoadMeasured(percent)))?;
     let places = places(flags);
     let flags = flags.clone();
     let memory_bytes = settings.memory_bytes;

@@ -2,6 +2,7 @@
 
 mod activity;
 mod aimed;
+mod balance;
 mod cells;
 mod clocks;
 mod commits;

@@ -92,7 +92,7 @@ fn a_home_that_survives_a_zone_has_all_voters_and_each_other_region_a_learner() 
         assert_eq!((shard.settled.learners.len(), regions), (2, ["north", "west"].into()));
     }
 
-    // Neither a statement at home nor a stale read elsewhere leaves its region.
+    // A statement at home stays there. A stale read elsewhere asks it only whether the privileges have changed.
     let [home, west] = [4, 1].map(|machine| Puppet::at(world, machine));
     home.run(world, "CREATE TABLE t (id int PRIMARY KEY)");
     assert_eq!(
@@ -108,12 +108,8 @@ fn a_home_that_survives_a_zone_has_all_voters_and_each_other_region_a_learner() 
         west.ask(world, "SELECT sum(id) FROM t");
         world.run_for(SECOND);
     }
-    for id in 1..=8 {
-        assert_eq!(
-            timed(world, &west, &format!("SELECT id FROM t WHERE id = {id}")),
-            (id.to_string(), 0)
-        );
-    }
+    let chain = "SELECT id FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = 1))";
+    assert_eq!(timed(world, &west, chain), ("3".to_owned(), 1));
 }
 
 #[test]

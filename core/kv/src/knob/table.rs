@@ -525,6 +525,8 @@ knobs! {
     gc_garbage_share: u64 = 4, 1..=1_000;
     /// Leaders move to a node that has been the right one for so long.
     leader_move_after: Duration = 3_000, 500..=3_000;
+    /// An overloaded node gives shards to idle ones after this time, and then rests for as long.
+    leader_spread_after: Duration = 10_000, 500..=5_000;
     /// The time over which a node counts its transactions.
     leader_rate_window: Duration = 1_000, 500..=2_000;
     /// Pause between two steps of a merge.

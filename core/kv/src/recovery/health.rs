@@ -105,6 +105,8 @@ pub struct ReplicaHealth {
     pub led_term: Option<u64>,
     /// The size of the store in bytes, once it has been measured.
     pub bytes: Option<u64>,
+    /// The requests that it has lately got in a second.
+    pub requests_per_s: u32,
 }
 
 /// How well a node is placed for leading shards.
@@ -155,6 +157,8 @@ pub struct HealthReport {
     pub replicas: BTreeMap<ShardId, ReplicaHealth>,
     /// The number of its sessions. `None` if it accepts no new client, or cannot serve one.
     pub sessions: Option<u32>,
+    /// The share of the time in which its storage cell runs or waits for a processor, in percent.
+    pub load_percent: u8,
     /// The revision of its topology.
     pub revision: u64,
     /// The newest cluster version that its program supports.

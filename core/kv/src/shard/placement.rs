@@ -74,6 +74,10 @@ pub struct NodeReports {
     pub bytes: BTreeMap<ShardId, u64>,
     /// The nodes that accept new clients, each with the number of its sessions.
     pub sessions: BTreeMap<NodeId, u32>,
+    /// The load of each node's storage cell, in percent.
+    pub load_percents: BTreeMap<NodeId, u8>,
+    /// The requests that the leader of each shard gets in a second.
+    pub requests_per_s: BTreeMap<ShardId, u32>,
 }
 
 impl NodeReports {

@@ -223,6 +223,7 @@ fn dispatch(
     if host.store.condition.is_detached.get() && host.group.leads().is_some() {
         return Err(host.store.condition.refusal(host.shard).into());
     }
+    host.requests.update(|count| count.wrapping_add(1));
     Ok(host.replica.clone().serve(request))
 }
 

@@ -86,6 +86,20 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
     }
     fill_disk_of_joiner(seed, plan);
     add_regions(seed, cluster, plan, length);
+    add_loads(seed, cluster.nodes, plan, length);
+}
+
+/// In some runs one node after the other seems overloaded, so that leaders keep moving.
+fn add_loads(seed: u64, nodes: u32, plan: &mut FaultPlan, length: Duration) {
+    let rng = &mut Rng::stream(seed, "loads");
+    let periods = if rng.chance(0.5) { rng.between(1, 6) as u32 } else { 0 };
+    for period in 0..periods {
+        let node = NodeId::machine(rng.between(1, nodes.into()) as u32);
+        for (at, percent) in [(period, 100), (period + 1, 0)] {
+            plan.events
+                .push((length * at / periods, Fault::Degrade(node, Degradation::Load(percent))));
+        }
+    }
 }
 
 /// In some runs the nodes join in other regions, and an operator moves the home between them. The cluster refuses many of these.

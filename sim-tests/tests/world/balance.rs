@@ -1,0 +1,67 @@
+//! Tests of leaders that move by the load of the nodes.
+
+use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_harness::workload::pollers;
+use shardforge_io_sim::degradation::Degradation;
+use shardforge_io_sim::{Fault, World};
+
+use crate::elastic::{SECOND, close, count, n, start, until};
+use crate::filler::{execute, inject};
+
+const SHARDS: u32 = 12;
+
+/// Returns the number of data shards that each node leads.
+fn led(world: &World) -> [usize; 3] {
+    let leads =
+        |machine| (1..=SHARDS).filter(move |id| world.leader_of(ShardId(*id)) == Some(n(machine)));
+    [1, 2, 3].map(|machine| leads(machine).count())
+}
+
+/// Runs for some seconds, in which each node has a load of 10 %, and of so much more for each shard that it leads.
+fn run_loaded(world: &mut World, seconds: u32, shard_percent: usize) {
+    for _ in 0..seconds {
+        for (machine, count) in (1..).zip(led(world)) {
+            let percent = (10 + count * shard_percent).min(100) as u8;
+            inject(world, Fault::Degrade(n(machine), Degradation::Load(percent)));
+        }
+        world.run_for(SECOND);
+    }
+}
+
+#[test]
+fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
+    let world = &mut start(3, |cluster| {
+        cluster.config.initial_shard_count = SHARDS;
+        cluster.config.tuning.placement.leaders_follow_clients = true;
+    });
+    until(world, "the leaders do not gather", |world| led(world).contains(&(SHARDS as usize)));
+    execute(world, &["CREATE TABLE t (id int PRIMARY KEY)"]);
+    let books = count(world, 1);
+    let write =
+        "INSERT INTO t SELECT random() * 1e9 FROM generate_series(1, 12) ON CONFLICT DO NOTHING";
+    let writers = [1, 2, 3].map(|machine| pollers::start(world, n(machine), 1, write, SECOND / 4));
+
+    // No node begins most transactions.
+    let readers =
+        [1, 2, 3].map(|machine| pollers::start(world, n(machine), 1, "SELECT 1", SECOND / 80));
+
+    run_loaded(world, 35, 12);
+    let spread = led(world);
+    assert!(spread.iter().all(|count| (2..=5).contains(count)), "{spread:?}");
+    let handovers = |world: &World| {
+        let lines = world.trace().lines().iter().filter(|line| line.contains("should lead"));
+        Vec::from_iter(lines.cloned())
+    };
+    let before = handovers(world);
+    run_loaded(world, 25, 12);
+    assert_eq!(handovers(world), before);
+
+    run_loaded(world, 10, 1);
+    let centre = world.leader_of(SYSTEM_SHARD).unwrap().machine_number();
+    assert_eq!(led(world)[centre as usize - 1], SHARDS as usize);
+    assert!(
+        writers.into_iter().chain(readers).all(|results| results.borrow().last_error.is_none())
+    );
+    close(world, &books);
+    assert_eq!(books.borrow().errors, [""; 0]);
+}

@@ -3,6 +3,8 @@
 //! The query runs without waiting, in a transaction of its own or in an open transaction block. It sends the same
 //! requests to the shard as other queries, but creates no portal, cursor or execution context. If this is not
 //! possible, the query runs in the normal way from the beginning.
+//!
+//! A row from a leased copy of its table needs one wait, for the grant that confirms it (`shardforge_kv::txn::copies`).
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -46,13 +48,49 @@ impl Session {
     ) -> Option<Result<Completion, SqlError>> {
         let planned = self.cached_plan(&request.prepared)?;
         let found = self.cached_row(&planned, &request.parameters)?;
+        self.send_result(request, &planned, found)
+    }
+
+    /// As [`Self::run_at_once`], for a query outside of a block and a row in a copy of its table.
+    pub(crate) async fn run_from_copy(
+        &mut self,
+        request: &Request,
+    ) -> Option<Result<Completion, SqlError>> {
+        let is_alone = request.autocommit
+            && self.transactions.block == Block::Idle
+            && self.transactions.open.is_none();
+        let planned = self.cached_plan(&request.prepared).filter(|_| is_alone)?;
+        let source = &self.services.source;
+        if request.parameters.len() < planned.parameters.len()
+            || source.lacks_majority()
+            || planned.tables.iter().any(|(table, mode)| source.has_closed(*table, *mode))
+        {
+            return None;
+        }
+        let (.., key) =
+            planned.row_query.as_ref()?.locate(planned.access.as_ref()?, &request.parameters)?;
+        let found = source.read_copied(&key, planned.catalog_version).await?;
+        if found.as_ref().is_some_and(|copied| has_references(&copied.row)) {
+            return None;
+        }
+        self.send_result(request, &planned, found)
+    }
+
+    /// Sends the description of a simple query, and the row.
+    #[inline]
+    fn send_result(
+        &mut self,
+        request: &Request,
+        planned: &Planned,
+        found: Option<Found>,
+    ) -> Option<Result<Completion, SqlError>> {
         let fields = planned.fields.as_deref()?;
         if request.formats.is_none() {
             let describe = || describe(fields, &Formats::All(0));
             let described = Rc::clone(planned.described.get_or_init(describe));
             self.replies.push(ClientReply::RowDescription(described));
         }
-        Some(self.send_found(&planned, fields, found, request.formats.as_ref()))
+        Some(self.send_found(planned, fields, found, request.formats.as_ref()))
     }
 
     /// Answers the messages that libpq sends for a prepared statement: Bind, Describe, Execute and Sync. The caller

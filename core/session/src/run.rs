@@ -74,6 +74,11 @@ impl Session {
 
         // A timestamp from another node needs a round trip, so request the first row together with it.
         if self.services.source.is_oracle_remote() {
+            if self.services.source.has_copies()
+                && let Some(result) = Box::pin(self.run_from_copy(request)).await
+            {
+                return result;
+            }
             let open =
                 self.transactions.open(&self.services, self.default_modes(), request.autocommit);
             Box::pin(self.read_ahead(request, &open)).await?;

@@ -63,6 +63,25 @@ fn a_copy_ends_with_a_small_or_a_spilled_write() {
 }
 
 #[test]
+fn a_query_of_one_row_finds_each_write_and_each_revoke() {
+    const ONE_ROW: &str = "SELECT price FROM items WHERE id = 1";
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    writer.run(world, "CREATE ROLE app; GRANT SELECT ON items TO app");
+    reader.run(world, "SET ROLE app");
+    assert_eq!(reader.ask(world, ONE_ROW), "1");
+    copy(world, &reader, "3");
+    assert_eq!(reader.ask(world, ONE_ROW), "1");
+    writer.run(world, "UPDATE items SET price = 2 WHERE id = 1");
+    assert_eq!(reader.ask(world, ONE_ROW), "2");
+
+    copy(world, &reader, "4");
+    assert_eq!(reader.ask(world, ONE_ROW), "2");
+    writer.run(world, "REVOKE SELECT ON items FROM app");
+    assert_eq!(reader.ask(world, ONE_ROW), "42501");
+}
+
+#[test]
 fn a_copy_ends_with_the_term_of_its_leader() {
     let (mut world, writer, reader) = begin();
     let world = &mut world;

@@ -130,6 +130,9 @@ pub(super) fn tick(shared: &Rc<Shared>) {
             .clone()
             .map(|reason| (Problem::InvalidConfiguration, reason)),
     );
+    if let Some(context) = super::admin::misplaced_voters(&topology) {
+        problems.entry(Problem::InvalidConfiguration).or_insert(context);
+    }
     examine_statements(shared, &mut problems);
     examine_memory(shared, &mut problems);
     examine_peers(shared, &topology, &mut problems);

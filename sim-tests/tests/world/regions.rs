@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shardforge_core::node::admin::SetHome;
+use shardforge_core::node::admin::{RemoveNode, SetFactor, SetHome};
 use shardforge_core::shard::topology::{Home, Survival};
 use shardforge_io_sim::conditions::{Conditions, LinkCondition};
 use shardforge_io_sim::topology::Change;
@@ -110,6 +110,25 @@ fn a_home_that_survives_a_zone_has_all_voters_and_each_other_region_a_learner() 
     }
     let chain = "SELECT id FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = 1))";
     assert_eq!(timed(world, &west, chain), ("3".to_owned(), 1));
+}
+
+#[test]
+fn no_command_and_no_dead_node_voids_a_home_unnoticed() {
+    let world = &mut spread(&["west/b", "east/a", "east/b", "north/a", "east/c"]);
+    assert_eq!(set_home(world, "east", Survival::Zone), Ok(()));
+    assert!(call(world, 1, SetFactor(5)).unwrap_err().contains("it has 3"));
+    assert_eq!(set_home(world, "east", Survival::Region), Ok(()));
+    settle(world, 6);
+    let removal = call(world, 1, RemoveNode { machine: 5, timeout: HOUR });
+    assert!(removal.unwrap_err().contains("three or more regions"));
+
+    let session = Puppet::at(world, 1);
+    let alarms = "SELECT count(*) FROM shardforge_alarms WHERE message LIKE '%would not survive%'";
+    assert_eq!(session.ask(world, alarms), "0");
+    session.run(world, "ALTER SYSTEM SET cluster.dead_after_sec = 2");
+    inject(world, Fault::Crash(n(5), HOUR));
+    world.run_for(20 * SECOND);
+    assert_eq!(session.ask(world, alarms), "1");
 }
 
 #[test]

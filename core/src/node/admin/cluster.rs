@@ -89,7 +89,7 @@ impl SetFactor {
             )));
         }
         topology.factor = factor;
-        Ok(())
+        super::home::check(topology).map_err(refused)
     }
 }
 

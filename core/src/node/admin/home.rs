@@ -1,12 +1,12 @@
 //! Chooses the home region of the cluster. The replicas and the leaders move afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::call::{Reply, refused};
 use crate::node::shared::Shared;
 use crate::node::topology;
-use shardforge_base::error::SqlError;
+use shardforge_base::id::NodeId;
 use shardforge_kv::shard::topology::{Home, NodeState, Survival, Topology};
 
 /// Sets the home region, or removes it.
@@ -17,36 +17,58 @@ impl SetHome {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
         reply.answer_later(shared, async move |shared, _| {
             topology::edit(shared, |topology| {
-                self.0.as_ref().map(|home| check(home, topology)).transpose()?;
                 topology.home.clone_from(&self.0);
-                Ok(())
+                check(topology).map_err(refused)
             })
             .await
         });
     }
 }
 
-/// Fails with 55000 if the active nodes do not suffice for a home.
-fn check(Home { region, survival }: &Home, topology: &Topology) -> Result<(), SqlError> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in topology.in_state(NodeState::Active) {
-        *counts.entry(topology.region(node)).or_default() += 1;
-    }
+/// Checks that the active nodes suffice for the home of a topology, if it has one. The error is a sentence for the operator.
+pub(super) fn check(topology: &Topology) -> Result<(), String> {
+    let Some(Home { region, survival }) = &topology.home else { return Ok(()) };
+    let counts = count_by_region(topology, topology.in_state(NodeState::Active));
     let at_home = counts.get(region.as_str()).copied().filter(|_| !region.is_empty());
-    let at_home =
-        at_home.ok_or_else(|| refused(format!("no node was started with --region {region}")))?;
-    let factor = usize::from(topology.factor);
-    let voters = topology.voters_for(*survival);
+    let at_home = at_home.ok_or_else(|| format!("the home needs a node with --region {region}"))?;
+    let voters = topology.voter_count();
     // No region may have half of the voters.
-    let placeable: usize =
-        counts.values().map(|count| (voters - 1).div_euclid(2).min(*count)).sum();
+    let placeable: usize = counts.values().map(|count| (*count).min((voters - 1) / 2)).sum();
     match survival {
-        Survival::Zone if at_home < factor => Err(refused(format!(
-            "the {factor} voters of a shard need as many nodes in {region}, and it has {at_home}"
-        ))),
-        Survival::Region if placeable < voters => Err(refused(format!(
+        Survival::Zone if at_home < voters => Err(format!(
+            "the {voters} voters of a shard need as many nodes in {region}, and it has {at_home}"
+        )),
+        Survival::Region if placeable < voters => Err(format!(
             "to survive a region, {voters} voters need nodes in three or more regions, of which none has half of them"
-        ))),
+        )),
         Survival::Zone | Survival::Region => Ok(()),
     }
+}
+
+/// Returns the text of an alarm if the voters of a shard are not where the home wants them. They replace dead nodes wherever they can.
+pub(in crate::node) fn misplaced_voters(topology: &Topology) -> Option<String> {
+    let home = topology.home.as_ref()?;
+    let is_misplaced = |voters: &BTreeSet<NodeId>| match home.survival {
+        Survival::Zone => voters.iter().any(|node| topology.is_away(*node)),
+        Survival::Region => {
+            let counts = count_by_region(topology, voters.iter().copied());
+            counts.values().any(|count| voters.len() <= 2 * count)
+        }
+    };
+    let (shard, _) =
+        topology.shards.iter().find(|(_, record)| is_misplaced(&record.settled.voters))?;
+    let flaw = match home.survival {
+        Survival::Zone => "has a voter outside of the home region",
+        Survival::Region => "would not survive the loss of a region",
+    };
+    Some(format!("{shard} {flaw}: wait for its move, or start the missing nodes"))
+}
+
+fn count_by_region(
+    topology: &Topology,
+    nodes: impl Iterator<Item = NodeId>,
+) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    nodes.for_each(|node| *counts.entry(topology.region(node)).or_default() += 1);
+    counts
 }

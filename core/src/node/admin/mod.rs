@@ -27,6 +27,7 @@ pub(super) use drain::stop;
 pub use drain::{Drain, DrainProgress};
 pub use hand_over::HandOver;
 pub use home::SetHome;
+pub(super) use home::misplaced_voters;
 pub use init::{Init, InitProgress, Initialised};
 pub use layout::{ClusterLayout, GetLayout, GetPulse, Pulse};
 pub use merge::MergeShards;

@@ -63,10 +63,12 @@ impl RemoveNode {
         }
         let mark = |topology: &mut Topology| {
             if topology.state(node) < Some(NodeState::Leaving) {
-                if let Some(why) = obstacle(topology, &moves::reports(shared), node) {
-                    return Err(refused(format!("cannot remove {node}: {why}")));
-                }
+                let refusal = |why: String| refused(format!("cannot remove {node}: {why}"));
+                let obstacle = obstacle(topology, &moves::reports(shared), node);
                 topology.set_state(node, NodeState::Leaving);
+                let remedy = "add a node to its region, or run `shardforge cluster unset-home`";
+                super::home::check(topology).map_err(|why| refusal(format!("{why}; {remedy}")))?;
+                obstacle.map_or(Ok(()), |why| Err(refusal(why)))?;
             }
             Ok(topology.shards_on(node).len())
         };

@@ -290,6 +290,7 @@ impl Replica {
             self.leader.borrow_mut().tscache.raise_keys(keys.iter(), at, txn.id);
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
             let mut blocker = None;
+            let mut is_written = false;
             match lock {
                 LockMode::AfterWriters => tokens.clear(),
                 _ => blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared), // all locks
@@ -300,6 +301,7 @@ impl Replica {
                 let newest = Box::pin(self.newest_filtered(term, keys, reader, at)).await?;
                 for ((_, owner), before) in newest.iter().zip(&mut before) {
                     blocker = blocker.or(*owner);
+                    is_written |= owner.is_some();
                     // A stronger lock on a pending version was granted to an earlier copy of this request.
                     if owner.is_some() && *before != LockMode::KeyShared {
                         *before = LockMode::None;
@@ -318,6 +320,10 @@ impl Replica {
             };
             // The spilled transaction may need these locks before it ends.
             self.leader.borrow_mut().locks.restore(txn.id, keys, &before);
+            // A spilled write stands for the lock of its writer, so a request that joins no queue fails alike.
+            if is_written && wait == (Wait::Slice { slice_ms: 0 }) {
+                return Err(ReplicaError::LockTimeout);
+            }
             Box::pin(self.await_spill(term, txn, owner, wait)).await?;
         }
     }

@@ -138,7 +138,7 @@ impl PeerMessageKind {
             RequestBody::Waits { .. } | RequestBody::Blockers { .. } | RequestBody::Link { .. } => {
                 Self::Waits
             }
-            RequestBody::Timestamp(..) | RequestBody::Lease(..) | RequestBody::RecallLeases => {
+            RequestBody::Timestamp(..) | RequestBody::Lease(..) | RequestBody::RecallLeases(_) => {
                 Self::Timestamp
             }
             RequestBody::Beat(..) | RequestBody::CoordinatorDead { .. } => Self::Liveness,

@@ -91,8 +91,9 @@ pub trait StoreHandle {
 
 /// The other shards of the cluster.
 pub trait OtherShards {
-    /// Ends the read leases of all shards. Returns a timestamp granted after that. `Err` is temporary: try again later.
-    fn recall_leases(&self) -> LocalBoxFuture<'static, Result<Timestamp, ()>>;
+    /// Ends the read leases up to an epoch, and returns a timestamp after it. For `u64::MAX` that is granted after this call.
+    /// `Err` is temporary: try again later.
+    fn recall_leases(&self, epoch: u64) -> LocalBoxFuture<'static, Result<Timestamp, ()>>;
     /// Sends a request that may be executed twice to a shard. `Err` means that there is no usable answer at present.
     fn ask(
         &self,

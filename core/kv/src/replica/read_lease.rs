@@ -35,6 +35,8 @@ pub fn prefix_key(prefix: KeyPrefix) -> Key {
 #[derive(Default)]
 pub(super) struct ReadLeases {
     leased: BTreeSet<KeyPrefix>,
+    /// The highest epoch of these leases.
+    epoch: u64,
     /// Occurs when the running recall has ended, also after a failure.
     pub(super) recalling: Option<Event>,
 }
@@ -53,7 +55,10 @@ impl Replica {
                 leases.leased.len() < knob::leases_max() || leases.leased.contains(&body.prefix);
             // The end of a recall removes all leases, and its epoch may be the caller's.
             let is_given = is_calm && has_space && leases.recalling.is_none();
-            leases.leased.extend(Some(body.prefix).filter(|_| is_given));
+            if is_given {
+                leases.leased.insert(body.prefix);
+                leases.epoch = leases.epoch.max(body.epoch);
+            }
             is_given
         };
         self.confirm(term).await?;
@@ -86,14 +91,14 @@ impl Replica {
         }
         crate::mark!(LeasesRecalled, self.shard());
         if let Some(me) = self.me() {
-            self.ports.clock.spawn_detached(me.recall(leader.term));
+            self.ports.clock.spawn_detached(me.recall(leader.term, leader.read_leases.epoch));
         }
         leader.read_leases.recalling.insert(Event::default()).clone()
     }
 
-    /// Ends all leases. Their rows then count as read at the first timestamp of the new epoch.
-    async fn recall(self: Rc<Self>, term: u64) {
-        let recalled_at = self.ports.cluster.recall_leases().await;
+    /// Ends all leases. Their rows then count as read at a timestamp after their epoch.
+    async fn recall(self: Rc<Self>, term: u64, epoch: u64) {
+        let recalled_at = self.ports.cluster.recall_leases(epoch).await;
         if recalled_at.is_err() {
             self.ports.clock.sleep(knob::leader_retry_pause()).await;
         }
@@ -109,11 +114,23 @@ impl Replica {
         leader.read_leases.recalling.take().inspect(Event::set);
     }
 
-    /// Begins a new lease epoch at the system shard, and grants a timestamp in it.
-    pub(super) async fn begin_lease_epoch(&self) -> Result<ShardResponse, ReplicaError> {
+    /// Ends a lease epoch at the system shard, and returns a timestamp after it. That is a new one unless another shard has ended the
+    /// epoch before. So of the first writes to the shards of a table, only one is pushed.
+    pub(super) async fn end_lease_epoch(&self, epoch: u64) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
         self.enter().await?;
+        if let Some(began) =
+            self.leader.borrow().last_recall.filter(|began| epoch < began.lease_epoch)
+        {
+            return Ok(ShardResponse::Granted(began));
+        }
         self.leader.borrow_mut().lease_recalls += 1;
-        self.timestamps(&TimestampBody { count: 1, at_least: Timestamp::ZERO, hold: None }).await
+        let response = self
+            .timestamps(&TimestampBody { count: 1, at_least: Timestamp::ZERO, hold: None })
+            .await?;
+        if let ShardResponse::Granted(grant) = response {
+            self.leader.borrow_mut().last_recall = Some(grant);
+        }
+        Ok(response)
     }
 }

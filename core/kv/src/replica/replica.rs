@@ -34,7 +34,7 @@ use super::oracle::Oracle;
 use super::ports::{Consensus, OtherShards, StoreHandle};
 use super::proposer::Proposer;
 use super::read_lease::ReadLeases;
-use super::request::{LockBody, RequestBody, ShardRequest, ShardResponse};
+use super::request::{Grant, LockBody, RequestBody, ShardRequest, ShardResponse};
 use super::sequencer::Sequencer;
 use super::spill::SpillWatch;
 use super::tscache::TsCache;
@@ -112,6 +112,8 @@ pub(super) struct Leader {
     pub(super) read_leases: ReadLeases,
     /// The recalls that the system shard has served in this term.
     pub(super) lease_recalls: u64,
+    /// The answer to the last of them. Its timestamp is above those of all earlier lease epochs.
+    pub(super) last_recall: Option<Grant>,
     pub(super) liveness: Liveness,
     /// Whether a task looks for prepared transactions without a reported outcome.
     pub(super) watches_prepared: bool,
@@ -299,7 +301,7 @@ impl Replica {
             RequestBody::Ingest(body) => self.ingest(body).await,
             RequestBody::Timestamp(body) => self.timestamps(body).await,
             RequestBody::Lease(body) => Box::pin(self.lease(body)).await,
-            RequestBody::RecallLeases => Box::pin(self.begin_lease_epoch()).await,
+            RequestBody::RecallLeases(epoch) => Box::pin(self.end_lease_epoch(*epoch)).await,
             RequestBody::PlaceFence(body) => self.place_fence(body).await,
             RequestBody::Beat(body) => self.beat(body).await,
             RequestBody::Advisory(body) => self.advisory(body).await,
@@ -585,7 +587,7 @@ impl Replica {
         let low_water = if self.shard() == SYSTEM_SHARD {
             self.open_oracle(term).await
         } else {
-            self.ports.cluster.recall_leases().await.ok()
+            self.ports.cluster.recall_leases(u64::MAX).await.ok()
         };
         if low_water.is_none() {
             let until = self.ports.clock.now().mono + knob::leader_retry_pause();

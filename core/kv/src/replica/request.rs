@@ -264,8 +264,8 @@ pub enum RequestBody {
     Early(Box<RequestBody>),
     /// Asks for a read lease. Response: `Leased`.
     Lease(LeaseBody),
-    /// Begins a new lease epoch. For the system shard. Response: `Granted`.
-    RecallLeases,
+    /// Ends the lease epochs up to this one. For the system shard. Response: `Granted`, with a timestamp after them.
+    RecallLeases(u64),
 }
 
 /// The reads that a follower serves.
@@ -295,7 +295,7 @@ impl RequestBody {
     pub fn rank(&self) -> RequestRank {
         match self {
             Self::Timestamp(_)
-            | Self::RecallLeases
+            | Self::RecallLeases(_)
             | Self::Beat(_)
             | Self::Keep { .. }
             | Self::Release { .. }
@@ -455,6 +455,8 @@ pub struct LeaseBody {
     pub index: IndexId,
     /// A recent timestamp.
     pub now: Timestamp,
+    /// Its lease epoch. The lease serves no other.
+    pub epoch: u64,
 }
 
 /// A fence to place.

@@ -53,6 +53,12 @@ impl ShardCache {
             .replace(topology.members().map(|(id, record)| (id, record.region.clone())).collect());
     }
 
+    /// Whether the cluster has more than one node.
+    #[inline]
+    pub fn has_peers(&self) -> bool {
+        1 < self.regions.borrow().len()
+    }
+
     /// Whether two nodes are in one region.
     pub fn are_near(&self, node: NodeId, other: NodeId) -> bool {
         let regions = self.regions.borrow();

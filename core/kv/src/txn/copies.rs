@@ -18,7 +18,7 @@ use super::error::TxnError;
 use super::scan::after;
 use super::source::TxnSource;
 use super::transaction::Transaction;
-use super::types::{Found, Isolation, ScanBatch, ScanRequest, TxnOptions};
+use super::types::{CommandNumber, Found, Isolation, ScanBatch, ScanRequest, TxnOptions};
 use crate::knob;
 use crate::replica::read_lease::{KeyPrefix, prefix_key};
 use crate::replica::request::{LeaseBody, RequestBody, ShardResponse};
@@ -212,7 +212,12 @@ impl TxnSource {
         bytes_max: usize,
     ) -> Result<Option<(u64, TableCopy)>, TxnError> {
         let before = self.oracle.grant(Timestamp::ZERO, self.deadline()).await?;
-        let lease = LeaseBody { prefix, index: index_ref.index, now: before.first };
+        let lease = LeaseBody {
+            prefix,
+            index: index_ref.index,
+            now: before.first,
+            epoch: before.lease_epoch,
+        };
         let shards = self.router.cache().map().route(index_ref, Route::All);
         let asked = shards.iter().map(|shard| self.ask(*shard, RequestBody::Lease(lease)));
         if try_join_all(asked).await?.iter().any(|answer| *answer != ShardResponse::Leased(true)) {
@@ -249,19 +254,24 @@ impl TxnSource {
 
 impl Transaction {
     /// Returns the copy that has the committed rows of a read without locks, which begins at `key` and would go to `shards`.
+    /// The second value is the timestamp of the command.
     #[inline]
     pub(super) fn copy_for(
         &self,
         index_ref: IndexRef,
         shards: &[ShardId],
         key: &Key,
-        at: Timestamp,
-    ) -> Option<Rc<TableCopy>> {
+        command: CommandNumber,
+    ) -> Option<(Rc<TableCopy>, Timestamp)> {
         let source = &self.source;
-        let is_remote = |shard: &ShardId| {
-            source.router.cache().leader(*shard).is_some_and(|leader| leader != source.node)
-        };
-        if index_ref.is_system() || self.is_stale || !shards.iter().any(is_remote) {
+        let cache = source.router.cache();
+        let is_remote =
+            |shard: &ShardId| cache.leader(*shard).is_some_and(|leader| leader != source.node);
+        if !cache.has_peers()
+            || index_ref.is_system()
+            || self.is_stale
+            || !shards.iter().any(is_remote)
+        {
             return None;
         }
         // Spilled writes are only in the shards, and a bulk load of a schema change ends no lease.
@@ -270,6 +280,7 @@ impl Transaction {
         {
             return None;
         }
+        let at = state.read_point(command).at;
         let copy = source.demand_copy(index_ref, *key.0.first_chunk()?)?;
         let (epoch, epoch_lasts_to) = source.oracle.lease_epoch();
         let is_valid = copy.from <= at
@@ -280,7 +291,7 @@ impl Transaction {
             };
         is_valid.then(|| {
             crate::mark!(CopyRead);
-            copy
+            (copy, at)
         })
     }
 }

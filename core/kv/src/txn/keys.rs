@@ -97,7 +97,7 @@ impl Transaction {
     ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut found = vec![None; keys.len()];
         let mut shards = self.others_by_shard(index_ref, keys, command, &mut found);
-        if locking.mode == LockMode::None {
+        if locking.mode == LockMode::None && self.source.router.cache().has_peers() {
             shards.retain(|shard, others| {
                 !self.read_copy(*shard, index_ref, others, command, &mut found)
             });

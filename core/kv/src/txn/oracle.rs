@@ -246,12 +246,12 @@ fn unavailable() -> TxnError {
 }
 
 impl OtherShards for OracleClient {
-    fn recall_leases(&self) -> LocalBoxFuture<'static, Result<Timestamp, ()>> {
+    fn recall_leases(&self, epoch: u64) -> LocalBoxFuture<'static, Result<Timestamp, ()>> {
         let router = Rc::clone(&self.router);
         Box::pin(async move {
             let deadline = router.clock().now().mono + knob::timestamp_first_timeout();
             match router
-                .send(SYSTEM_SHARD, RequestBody::RecallLeases, Repeat::Freely, deadline)
+                .send(SYSTEM_SHARD, RequestBody::RecallLeases(epoch), Repeat::Freely, deadline)
                 .await
             {
                 Ok(ShardResponse::Granted(grant)) => Ok(grant.first),

@@ -128,8 +128,7 @@ impl Transaction {
         command: CommandNumber,
     ) -> Option<ScanBatch> {
         let ScanRequest { index_ref, ref span, reverse, .. } = *request;
-        let at = self.timestamp_of(command);
-        let copy = self.copy_for(index_ref, shards, &span.start, at)?;
+        let (copy, at) = self.copy_for(index_ref, shards, &span.start, command)?;
         if Span::prefix(prefix_key(*span.start.0.first_chunk()?)).end < span.end {
             return None;
         }

@@ -183,9 +183,10 @@ impl Transaction {
         command: CommandNumber,
         rows: &mut [Option<Found>],
     ) -> bool {
-        let at = self.timestamp_of(command);
         let first = &others.keys[0];
-        let Some(copy) = self.copy_for(index_ref, &[shard], first, at) else { return false };
+        let Some((copy, at)) = self.copy_for(index_ref, &[shard], first, command) else {
+            return false;
+        };
         if others.keys.iter().any(|key| key.0.first_chunk::<8>() != first.0.first_chunk()) {
             return false;
         }

@@ -137,9 +137,10 @@ struct Cluster(RefCell<Option<Rc<OracleClient>>>);
 impl OtherShards for Cluster {
     fn recall_leases(
         &self,
+        epoch: u64,
     ) -> LocalBoxFuture<'static, Result<shardforge_base::timestamp::Timestamp, ()>> {
         match &*self.0.borrow() {
-            Some(oracle) => oracle.recall_leases(),
+            Some(oracle) => oracle.recall_leases(epoch),
             None => Box::pin(async { Err(()) }),
         }
     }

@@ -35,7 +35,7 @@ export async function cluster(size, settings) {
   }
   for (const { id, config, flags, api } of await request({ do: "describe" })) {
     appendFileSync(config, settings);
-    await request({ do: "set", node: id, flags: [...flags, "--api-addr", api] });
+    await request({ do: "set", node: id, flags: [...flags, "--api-addr", api, "--region", "east"] });
   }
   await request({ do: "found", certs: true });
   const nodes = await request({ do: "describe" });

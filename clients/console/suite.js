@@ -81,6 +81,29 @@ const steps = {
     }
   },
 
+  async "nodes show their load and region, and shards their requests"() {
+    await visit("nodes");
+    await until(async () => assert.match(await page.getByRole("region", { name: "n2" }).innerText(), /Load\s+\d+ %.*Region\s+east/s));
+    await visit("shards");
+    await until(async () => {
+      await sql("update fruit set name = name");
+      assert.match(await page.getByRole("button", { name: /^s1 / }).innerText(), /[1-9][\d,]* requests\/s/);
+    });
+  },
+
+  async "a move shows its reason"() {
+    // A real move can end between two requests of the page, so the test adds one to the answers.
+    await page.route(/\/v1\/(status|query)$/, async (route) => {
+      const json = await (await route.fetch()).json();
+      json.shards?.[1].move_targets.push({ node_id: 2, generation: 0, votes: true });
+      const at = json.columns?.findIndex(({ name }) => name === "move_reason");
+      if (0 <= at) json.rows[1][at] = "locality";
+      await route.fulfill({ json });
+    });
+    await page.getByRole("row", { name: /s1 moving spread over regions and zones/ }).waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+  },
+
   async "markup in names and values is text, also in the lineage"() {
     await visit("schema");
     await page.getByRole("heading", { name: MARKUP }).waitFor();

@@ -1,6 +1,6 @@
 // The state of the cluster: reads it, and derives the verdict and the heat of each shard.
 
-import { get } from "./api.js";
+import { get, select } from "./api.js";
 import { nodeName, plural, some } from "./format.js";
 import { useRequest } from "./ui.js";
 
@@ -29,6 +29,16 @@ export function useCluster() {
     }
     return status;
   }, [], EVERY_MS);
+}
+
+/**
+ * Returns `{rows, error}` of a repeated query, for facts that the status lacks. `rows` is a map by the column `key`.
+ * The query runs only once the status is readable. Its error is omitted while the status has one.
+ */
+export function useView(cluster, sql, key) {
+  const isReadable = Boolean(cluster.data);
+  const { data = [], error } = useRequest(async () => (isReadable ? select(sql) : []), [isReadable], isReadable && EVERY_MS);
+  return { rows: new Map(data.map((row) => [row[key], row])), error: !cluster.error && error };
 }
 
 /** Returns `{tone, headline, explanation}` for the worst problem of the cluster. */

@@ -1,9 +1,9 @@
-// The map of shards: their hashes, their heat, their replicas, and the running moves.
+// The map of shards: their hashes, their heat, their requests, their replicas, and the running moves with their reasons.
 
 import { get } from "../api.js";
-import { hasLeader, isChanging, isDegraded, isMoving, shardName } from "../cluster.js";
-import { bytes, count, nodeName, plural, rate } from "../format.js";
-import { Badge, Card, Check, Empty, html, Page, Pager, Table, useListing, useRequest, useState } from "../ui.js";
+import { hasLeader, isChanging, isDegraded, isMoving, shardName, useView } from "../cluster.js";
+import { bytes, count, nodeName, NONE, plural, rate } from "../format.js";
+import { Badge, Card, Check, Empty, Failure, html, Page, Pager, Table, useListing, useRequest, useState } from "../ui.js";
 
 const TILES_MAX = 240;
 const HASHES = 65_536;
@@ -11,10 +11,20 @@ const HASHES = 65_536;
 const HOT_MIN = 20;
 const LEVELS = [0, 1, 2, 3, 4, 5];
 const ROLES = [["leader", "leader"], ["follower", "follower"], ["learner", "learner"], ["unknown", "no answer"]];
+const SHARDS = "SELECT shard, requests_per_s, move_reason FROM shardforge_shards";
+/** The text for each value of `move_reason`. */
+const REASONS = {
+  members: "nodes or replication factor changed",
+  locality: "spread over regions and zones",
+  bytes: "balance the bytes of the nodes",
+  merge: "prepare a merge",
+};
 
 const leaderName = (shard) => nodeName({ node_id: shard.leader, generation: shard.leader_generation });
 const needsAttention = (shard) => !hasLeader(shard) || isDegraded(shard) || isChanging(shard);
 const heatText = (shard) => `${rate(shard.heat && Math.round(shard.heat))}/s`;
+const requestsText = (shard) => `${count(hasLeader(shard) ? shard.row?.requests_per_s : null)} requests/s`;
+const reasonText = (shard) => isMoving(shard) && (REASONS[shard.row?.move_reason] ?? shard.row?.move_reason ?? NONE);
 
 function change(shard) {
   if (isMoving(shard)) return "moving";
@@ -33,6 +43,7 @@ const Tile = ({ shard, level, isChosen, choose }) => html`
   <button class="tile heat-${level} ${hasLeader(shard) ? "" : "lost"}" aria-pressed=${isChosen} onClick=${choose}>
     <span><strong>${shardName(shard)}</strong><span>${heatText(shard)}</span></span>
     <small>${hasLeader(shard) ? change(shard) || (shard.shard_id === 0 ? "catalog" : bytes(shard.bytes)) : "no leader"}</small>
+    <small>${requestsText(shard)}</small>
     <span class="replicas">${shard.replicas.map((replica) => html`<${Replica} replica=${replica} />`)}</span>
   </button>`;
 
@@ -53,6 +64,7 @@ function Moves({ shards }) {
       <${Table} label="Running moves" rows=${shards} keyOf=${shardName} columns=${[
         ["Shard", shardName],
         ["Change", (shard) => html`<${Badge} tone="busy">${change(shard)}<//>`],
+        ["Reason", reasonText],
         ["Voters now", (shard) => shard.replicas.filter((it) => it.role !== "learner").map(nodeName).join(", ")],
         ["Afterwards", (shard) => shard.move_targets.map(target).join(", ")],
         ["Progress", (shard) => behind(shard).map((it) => `${nodeName(it)}: ${transfer(it)}`).join("; "), "wide"],
@@ -65,7 +77,7 @@ function Details({ shard }) {
   const leader = hasLeader(shard) ? `${leaderName(shard)} leads in term ${shard.term}` : "no leader with a majority";
   const role = (it) => html`<${Badge} tone=${{ leader: "busy", unknown: "bad" }[it.role]}>${new Map(ROLES).get(it.role)}<//>`;
   return html`
-    <${Card} title="Shard ${shardName(shard)}" note=${[content, bytes(shard.bytes), leader].filter(Boolean).join(" · ")}>
+    <${Card} title="Shard ${shardName(shard)}" note=${[content, bytes(shard.bytes), requestsText(shard), leader].filter(Boolean).join(" · ")}>
       <${Table} label="Replicas" rows=${shard.replicas} columns=${[
         ["Node", nodeName],
         ["Role", role],
@@ -90,7 +102,8 @@ export function Shards({ cluster }) {
   // The hashes of a shard never change, because a split or merge creates new shards.
   const layout = useRequest(() => get("shards"), [known.map(shardName).join()]);
   const hashes = new Map(layout.data?.shards.filter((it) => it.shard_id !== 0).map((it) => [it.shard_id, [it.first_hash, it.last_hash]]));
-  const shards = known.map((shard) => ({ ...shard, hashes: hashes.get(shard.shard_id) }));
+  const view = useView(cluster, SHARDS, "shard");
+  const shards = known.map((shard) => ({ ...shard, hashes: hashes.get(shard.shard_id), row: view.rows.get(shard.shard_id) }));
   shards.sort((a, b) => (a.hashes?.[0] ?? -1) - (b.hashes?.[0] ?? -1) || a.shard_id - b.shard_id);
   const hottest = Math.max(HOT_MIN, ...shards.map((shard) => shard.heat));
   const levelOf = (shard) => Math.ceil((LEVELS.at(-1) * Math.round(shard.heat)) / Math.round(hottest));
@@ -100,9 +113,10 @@ export function Shards({ cluster }) {
   const filter = html`<${Check} label="Only with problems or moves" value=${onlyNotable} onChange=${(on) => (setOnlyNotable(on), listing.setOffset(0))} />`;
   return html`
     <${Page} title="Shards" note=${cluster.data && `The catalog and ${plural(shards.length - 1, "shard")} with rows`} request=${cluster}>
+      ${view.error && html`<${Failure} error=${view.error} />`}
       ${shards.some(isChanging) && html`<${Moves} shards=${shards.filter(isChanging)} />`}
       ${cluster.data && html`
-        <${Card} title="Map" note="The colour shows the rate of writes. Choose a shard to see its replicas." tools=${filter}>
+        <${Card} title="Map" note="The colour and the first number show the rate of writes. Choose a shard to see its replicas." tools=${filter}>
           <div class="map">
             <${Strip} shards=${shards} levelOf=${levelOf} chosen=${chosen} choose=${choose} />
             <div class="tiles">

@@ -119,7 +119,7 @@ async fn authorized(
         // As at READ COMMITTED, locks protect the definitions that earlier statements have used.
         context.open.txn.forget_catalog_reads();
     }
-    context.note_definition(&before, may_restrict(statement));
+    context.note_definition(&before);
     authorize::authorize(statement, context, &before)?;
     let performed = work.await;
     // An error about rows may be the result of writes that the transaction's locks should have excluded.
@@ -153,21 +153,6 @@ async fn authorized(
         }
     }
     Ok(tag)
-}
-
-/// False for statements that cannot take access away from a transaction of another session.
-fn may_restrict(statement: &Statement) -> bool {
-    !matches!(
-        statement,
-        Statement::CreateTable(_)
-            | Statement::CreateTableAs(_)
-            | Statement::CreateIndex(_)
-            | Statement::CreateSequence(_)
-            | Statement::Comment(_)
-            | Statement::Truncate { .. }
-            | Statement::Lock(_)
-            | Statement::Analyze(_)
-    )
 }
 
 async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {

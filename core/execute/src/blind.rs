@@ -1,10 +1,9 @@
 //! Finds the statements that read no row of their snapshot. At READ COMMITTED they need no new timestamp.
 
-use crate::planned::{PlanFacts, Planned};
+use crate::planned::Planned;
 use crate::point::is_plain;
-use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{PhysicalPlan, PlanRoot};
-use shardforge_sql::context::temporary::is_temporary;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, Volatility};
 
@@ -17,13 +16,6 @@ pub(crate) fn has_effect(name: &str) -> bool {
     let mut overloads = functions::candidates(name).iter();
     !BLIND_FUNCTIONS.contains(&name)
         && overloads.any(|function| function.volatility == Volatility::Volatile)
-}
-
-/// Whether a new relation cannot change the meaning of a name in a plan. CREATE TABLE does not wait for the leases of the
-/// catalog, and could hide a relation in a later schema of the search path.
-pub(crate) fn has_fixed_names(facts: &PlanFacts) -> bool {
-    let exists = |name: &&String| facts.catalog.schema(facts.database.oid, name).is_some();
-    facts.search_path.iter().filter(|name| !is_temporary(name)).filter(exists).count() <= 1
 }
 
 /// Whether a statement inserts given values, and only locks their keys. A lock returns the newest version of its key.
@@ -53,18 +45,12 @@ pub fn is_blind_insert(planned: &Planned) -> bool {
         && expressions.all(is_blind)
 }
 
-/// Whether a new entry of an index is checked against no other one, except for an equal key.
-pub(crate) fn is_ordinary(index: &IndexDescriptor) -> bool {
-    let options = &index.options;
-    options.method.is_none() && options.operators.is_empty() && options.deferred.is_none()
-}
-
 /// Whether a new row of a table is checked against no other row, except for equal keys.
 fn is_independent(table: &TableDescriptor) -> bool {
     table.foreign_keys.is_empty()
         && table.parent.is_none()
         && !table.has_parts()
-        && table.indexes.iter().all(is_ordinary)
+        && table.indexes.iter().all(|index| index.options.is_ordinary())
 }
 
 /// Whether the value of an expression certainly does not depend on the snapshot.

@@ -271,8 +271,6 @@ pub struct Planned {
     pub is_brief: bool,
     /// Whether a second run changes nothing but the rows that it writes, so that it may begin before its timestamp arrives.
     pub may_begin_early: bool,
-    /// No new relation can change the meaning of its names.
-    pub has_fixed_names: bool,
     /// No setting can change the meaning of its literals.
     pub has_fixed_literals: bool,
     /// The statement calls routines that may change rows.
@@ -444,7 +442,6 @@ fn bind_and_optimize(
         is_call,
         reads_indirectly: names.reads_indirectly.get(),
         is_brief: is_simple && is_brief(&plan, tables.len(), &facts.catalog),
-        has_fixed_names: super::blind::has_fixed_names(facts),
         tables,
         row_query: access.as_ref().filter(|_| is_simple).and_then(|_| RowQuery::of(&plan)),
         access,
@@ -483,7 +480,7 @@ impl Recorder<'_> {
             table.triggers.is_empty()
                 && !may_remove_referenced_keys(root, table, &self.facts.catalog)
                 && !table.has_parts()
-                && table.indexes.iter().all(super::blind::is_ordinary)
+                && table.indexes.iter().all(|index| index.options.is_ordinary())
         };
         // Only a schema change makes an insert run again that reads no table.
         let is_blind = table_count == 1 && matches!(root, PlanRoot::Insert(_));

@@ -202,6 +202,8 @@ marks! {
     // Statements at a node that does not lead
     TimestampKept, Occasional: "a statement takes no new timestamp";
     CopyRead, Occasional: "a transaction reads a leased copy of a table";
+    CatalogLeaseOutwaited, Occasional: "the oracle waits for the end of a catalog lease whose holder does not answer";
+    LeaseConfirmed, Occasional: "a catalog lease confirms a query in place of its grant";
     LeasesRecalled, Occasional: "a commit waits for the recall of read leases";
     LockedBeside, Occasional: "a lock is requested beside a timestamp";
     LocksGivenBack, Occasional: "a transaction gives back locks that it has not used";

@@ -74,7 +74,7 @@ impl Session {
         let draws = open.volatile.draw_count();
         let result = self.try_early(request, open).await;
 
-        let confirmed = open.txn.end_early();
+        let confirmed = open.txn.end_early(savepoint == open.txn.savepoint_count());
         let confirmed = async { Ok(confirmed.await?) };
         let outcome = match &result {
             // The session's cancel request or timeout is used up.

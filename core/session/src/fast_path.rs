@@ -4,7 +4,7 @@
 //! requests to the shard as other queries, but creates no portal, cursor or execution context. If this is not
 //! possible, the query runs in the normal way from the beginning.
 //!
-//! A row from a leased copy of its table needs one wait, for the grant that confirms it (`shardforge_kv::txn::copies`).
+//! Outside of a block, the row may also come from a copy of its table (`shardforge_kv::txn::copies`).
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -14,14 +14,10 @@ use crate::run::{Completion, Request, describe};
 use crate::session::Session;
 use crate::transaction::Block;
 use shardforge_base::error::SqlError;
-use shardforge_base::table_lock::TableLockMode;
-use shardforge_execute::blind::is_blind_insert;
 use shardforge_execute::planned::Planned;
-use shardforge_execute::point::first_row;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
 use shardforge_planner::plan::Field;
-use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::context::wire::{Encoder, Formats};
 use shardforge_sql::protocol::{ClientReply, ClientRequest, counted_tag};
 use shardforge_value::codec::has_references;
@@ -48,49 +44,13 @@ impl Session {
     ) -> Option<Result<Completion, SqlError>> {
         let planned = self.cached_plan(&request.prepared)?;
         let found = self.cached_row(&planned, &request.parameters)?;
-        self.send_result(request, &planned, found)
-    }
-
-    /// As [`Self::run_at_once`], for a query outside of a block and a row in a copy of its table.
-    pub(crate) async fn run_from_copy(
-        &mut self,
-        request: &Request,
-    ) -> Option<Result<Completion, SqlError>> {
-        let is_alone = request.autocommit
-            && self.transactions.block == Block::Idle
-            && self.transactions.open.is_none();
-        let planned = self.cached_plan(&request.prepared).filter(|_| is_alone)?;
-        let source = &self.services.source;
-        if request.parameters.len() < planned.parameters.len()
-            || source.lacks_majority()
-            || planned.tables.iter().any(|(table, mode)| source.has_closed(*table, *mode))
-        {
-            return None;
-        }
-        let (.., key) =
-            planned.row_query.as_ref()?.locate(planned.access.as_ref()?, &request.parameters)?;
-        let found = source.read_copied(&key, planned.catalog_version).await?;
-        if found.as_ref().is_some_and(|copied| has_references(&copied.row)) {
-            return None;
-        }
-        self.send_result(request, &planned, found)
-    }
-
-    /// Sends the description of a simple query, and the row.
-    #[inline]
-    fn send_result(
-        &mut self,
-        request: &Request,
-        planned: &Planned,
-        found: Option<Found>,
-    ) -> Option<Result<Completion, SqlError>> {
         let fields = planned.fields.as_deref()?;
         if request.formats.is_none() {
             let describe = || describe(fields, &Formats::All(0));
             let described = Rc::clone(planned.described.get_or_init(describe));
             self.replies.push(ClientReply::RowDescription(described));
         }
-        Some(self.send_found(planned, fields, found, request.formats.as_ref()))
+        Some(self.send_found(&planned, fields, found, request.formats.as_ref()))
     }
 
     /// Answers the messages that libpq sends for a prepared statement: Bind, Describe, Execute and Sync. The caller
@@ -212,7 +172,9 @@ impl Session {
                 if planned.tables.iter().any(is_closed) {
                     return None;
                 }
-                source.try_read(version, index_ref, route, &key)
+                source
+                    .try_read(version, index_ref, route, &key)
+                    .or_else(|| source.try_read_copy(version, &key))
             }
             (Block::Explicit, Some(open))
                 if open.try_begin_statement(version)
@@ -225,43 +187,6 @@ impl Session {
         found.filter(|found| {
             !found.as_ref().is_some_and(|cached_row| has_references(&cached_row.row))
         })
-    }
-
-    /// Requests the timestamp of a statement together with its first row, if its cached plan begins with one. A statement that
-    /// reads no row of its snapshot keeps the previous timestamp.
-    pub(crate) async fn read_ahead(
-        &self,
-        request: &Request,
-        open: &OpenTransaction,
-    ) -> Result<(), SqlError> {
-        let Work::Planned(slot) = &request.prepared.work else { return Ok(()) };
-        let Some(planned) = slot.borrow().clone() else { return Ok(()) };
-        if planned.search_path != self.search_path()
-            || open.has_own_catalog()
-            || !planned.needs.is_authorized(self.role().oid)
-            || planned.tables.iter().any(|(table, what)| open.txn.is_closed(*table, *what))
-        {
-            return Ok(());
-        }
-        let row = first_row(&planned, &request.parameters);
-        let version = planned.catalog_version;
-        let is_blind = || match &row {
-            Some(row) => planned.row_query.is_some() && open.txn.has_buffered(&row.place.2),
-            None => is_blind_insert(&planned),
-        };
-        // Some schema changes do not wait for the leases of the catalog. All wait for the writers of their table.
-        let is_writer = || {
-            planned.tables.iter().all(|(table, _)| {
-                open.txn.table_modes(*table).contains(TableLockMode::RowExclusive)
-            })
-        };
-        if planned.has_fixed_names && is_blind() && is_writer() && open.txn.keep_timestamp(version)
-        {
-            return Ok(());
-        }
-        let Some(row) = row else { return Ok(()) };
-        let work = async { Ok(open.txn.read_ahead(row, version).await?) };
-        Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 
     /// Sends the row, if there is one, and returns the command tag.

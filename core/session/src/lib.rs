@@ -44,6 +44,7 @@ mod observe;
 pub mod ports;
 mod prepared;
 mod procedure;
+mod read_ahead;
 mod replay;
 mod replication;
 mod replies;

@@ -74,13 +74,9 @@ impl Session {
 
         // A timestamp from another node needs a round trip, so request the first row together with it.
         if self.services.source.is_oracle_remote() {
-            if self.services.source.has_copies()
-                && let Some(result) = Box::pin(self.run_from_copy(request)).await
-            {
-                return result;
-            }
             let open =
                 self.transactions.open(&self.services, self.default_modes(), request.autocommit);
+            self.services.source.keep_catalog_lease();
             Box::pin(self.read_ahead(request, &open)).await?;
             if self.services.source.is_oracle_on_peer()
                 && let Some(completion) = Box::pin(self.run_early(request, &open)).await?

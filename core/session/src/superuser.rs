@@ -45,7 +45,6 @@ impl Instance {
                 ..record
             });
         }
-        services.source.await_catalog_leases().await;
         Ok(changes)
     }
 

@@ -138,9 +138,10 @@ impl PeerMessageKind {
             RequestBody::Waits { .. } | RequestBody::Blockers { .. } | RequestBody::Link { .. } => {
                 Self::Waits
             }
-            RequestBody::Timestamp(..) | RequestBody::Lease(..) | RequestBody::RecallLeases(_) => {
-                Self::Timestamp
-            }
+            RequestBody::Timestamp(..)
+            | RequestBody::Lease(..)
+            | RequestBody::RecallLeases(_)
+            | RequestBody::RevokeCatalogLease => Self::Timestamp,
             RequestBody::Beat(..) | RequestBody::CoordinatorDead { .. } => Self::Liveness,
             RequestBody::PlaceFence(..)
             | RequestBody::CloseTable(..)

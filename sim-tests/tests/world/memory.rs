@@ -216,7 +216,7 @@ fn a_count_above_the_limit_fails_only_statements_that_have_not_committed() {
     draw(&mut world, Some(8));
     let mut sum = 0;
     let mut failures = 0;
-    for (session, key) in sessions.iter().cycle().zip(100..200) {
+    for (session, key) in sessions.iter().cycle().zip(100..400) {
         for (sql, added) in [
             ("UPDATE t SET v = v + 1 WHERE k <= 8", 8),
             ("UPDATE t SET v = v + 1 WHERE k = 1", 1),

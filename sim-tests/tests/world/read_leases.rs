@@ -11,7 +11,7 @@ use crate::puppet::Puppet;
 const DATA: ShardId = ShardId(1);
 const QUERY: &str = "SELECT sum(price) FROM items WHERE id IN (1, 2, 3)";
 
-fn lead(world: &mut World, shard: ShardId, machine: u32) {
+pub(crate) fn lead(world: &mut World, shard: ShardId, machine: u32) {
     while world.leader_of(shard) != Some(n(machine)) {
         if let Some(leader) = world.leader_of(shard) {
             world.operate(leader, HandOver { shard, to: Some(n(machine)) });
@@ -119,4 +119,38 @@ fn the_reads_of_a_copy_are_serializable() {
     assert_eq!(writer.ask(world, &format!("{begin}; SELECT count(*) FROM totals")), "0");
     writer.run(world, "UPDATE items SET price = 2 WHERE id = 1; COMMIT");
     assert_eq!(reader.ask(world, "INSERT INTO totals VALUES (3); COMMIT"), "40001");
+}
+
+/// Returns what a node with a copy answers after a REVOKE that was acknowledged while the node was cut off.
+fn answer_after_revoke(has_new_oracle: bool) -> String {
+    const ONE_ROW: &str = "SELECT price FROM items WHERE id = 1";
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    writer.run(world, "CREATE ROLE app; GRANT SELECT ON items TO app");
+    reader.run(world, "SET ROLE app");
+    copy(world, &reader, "3");
+    writer.run(world, "BEGIN; REVOKE SELECT ON items FROM app");
+    (0..2).for_each(|_| assert_eq!(reader.ask(world, ONE_ROW), "1"));
+    inject(world, Fault::Partition(vec![n(3)]));
+    if has_new_oracle {
+        world.operate(n(1), HandOver { shard: SYSTEM_SHARD, to: Some(n(2)) });
+    }
+    writer.run(world, "COMMIT");
+    reader.send(world, ONE_ROW);
+    world.run_for(SECOND / 10);
+    world.heal();
+    reader.answer(world)
+}
+
+#[test]
+fn a_revoke_outwaits_the_catalog_lease_of_a_node_that_is_cut_off() {
+    assert_eq!([false, true].map(answer_after_revoke), ["42501"; 2]);
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b347_and_b348_let_a_node_read_after_a_revoke() {
+    use shardforge_core::probe::with_bug;
+    assert_eq!(with_bug(347, || answer_after_revoke(false)), "1");
+    assert_eq!(with_bug(348, || answer_after_revoke(true)), "1");
 }

@@ -109,7 +109,7 @@ fn a_home_that_survives_a_zone_has_all_voters_and_each_other_region_a_learner() 
         world.run_for(SECOND);
     }
     let chain = "SELECT id FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = 1))";
-    assert_eq!(timed(world, &west, chain), ("3".to_owned(), 1));
+    assert_eq!(timed(world, &west, chain), ("3".to_owned(), 0));
 }
 
 #[test]

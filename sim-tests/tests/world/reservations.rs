@@ -81,8 +81,9 @@ fn readers_continue_after_the_crash_of_a_pushed_writer() {
     let before = pushes(&world);
     assert!((0..10_000).any(|_| {
         world.run_for(MILLISECOND / 10);
-        before + 2 < pushes(&world)
+        before < pushes(&world)
     }));
+    // After its first push the writer needs a new timestamp. Later commits have a spare one.
     world.crash(follower);
     world.run_for(20 * MILLISECOND);
     readers.take();

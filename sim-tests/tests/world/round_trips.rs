@@ -1,18 +1,14 @@
 //! Tests of the requests that statements save at a node that does not lead.
 
 use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
-use shardforge_core::knob::Knobs;
-use shardforge_io_sim::limits::MachineLimits;
-use shardforge_io_sim::{Fault, World};
+use shardforge_io_sim::World;
 
-use crate::elastic::{SECOND, start};
-use crate::filler::inject;
+use crate::elastic::start;
 use crate::puppet::Puppet;
+use crate::read_leases::lead;
 
-/// Only a transaction that already writes to a table keeps its timestamp for it.
-const BEGIN: &str =
-    "BEGIN ISOLATION LEVEL READ COMMITTED; DELETE FROM log WHERE id = 0; DELETE FROM checked;
-    DELETE FROM typed; DELETE FROM filled; DELETE FROM child";
+/// Begins a transaction that has a timestamp to keep.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; DELETE FROM log WHERE id = 0";
 const TABLES: &str =
     "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(1, 9), 0;
     CREATE TABLE log (id serial PRIMARY KEY, at timestamp DEFAULT now(), n int CHECK (0 <= n));
@@ -20,30 +16,15 @@ const TABLES: &str =
     CREATE TABLE checked (n int CHECK (n <= first_value()));
     CREATE DOMAIN small AS int CHECK (VALUE <= first_value()); CREATE TABLE typed (n small);
     CREATE TABLE filled (n int, v int DEFAULT first_value() CHECK (n <= v));
-    CREATE TABLE child (k int REFERENCES t)";
+    CREATE TABLE history (n int); CREATE TABLE child (k int REFERENCES t)";
 
 /// Returns a cluster whose two shards have different leaders, and two sessions at its third node.
 fn third_node() -> (World, Puppet, Puppet) {
-    // The statements of a test are further apart than the lease of production lasts.
-    let knobs =
-        Knobs::from_fn(|knob| if knob.name == "catalog_lease" { 500 } else { knob.production });
-    let mut world = start(3, |cluster| {
-        cluster.config.initial_shard_count = 1;
-        cluster.limits = vec![MachineLimits { knobs, settings: Vec::new() }];
-    });
+    let mut world = start(3, |cluster| cluster.config.initial_shard_count = 1);
     Puppet::at(&mut world, 1).run(&mut world, TABLES);
-    let leaders = |world: &World| {
-        [SYSTEM_SHARD, ShardId(1)].map(|id| world.leader_of(id).unwrap().machine_number())
-    };
-    if let [system, data] = leaders(&world)
-        && system == data
-    {
-        inject(&mut world, Fault::HandOver(ShardId(1)));
-    }
-    world.run_for(SECOND);
-    let [system, data] = leaders(&world);
-    assert_ne!(system, data);
-    let [one, other] = [(); 2].map(|()| Puppet::at(&mut world, 6 - system - data));
+    lead(&mut world, SYSTEM_SHARD, 1);
+    lead(&mut world, ShardId(1), 2);
+    let [one, other] = [(); 2].map(|()| Puppet::at(&mut world, 3));
     (world, one, other)
 }
 
@@ -65,7 +46,9 @@ fn a_statement_that_reads_no_row_of_its_snapshot_takes_no_timestamp() {
     let steps = [
         ("UPDATE t SET v = v + 1 WHERE k = 1", "", [0, 1]),
         ("SELECT v FROM t WHERE k = 1", "6", [1, 0]),
-        ("INSERT INTO log (n) VALUES (1) RETURNING n", "1", [1, 0]),
+        ("INSERT INTO history VALUES (1) RETURNING n", "1", [1, 0]),
+        // It locks a key, and gets the timestamp beside that request.
+        ("INSERT INTO log (n) VALUES (1) RETURNING n", "1", [0, 0]),
         ("SELECT v FROM t WHERE k = 2", "15", [0, 0]),
     ];
     rehearse(world, &session, &steps.map(|step| step.0));
@@ -88,9 +71,13 @@ fn an_insert_that_reads_rows_finds_those_that_were_committed_before_it() {
     let world = &mut world;
     for (sql, answer) in [
         ("INSERT INTO log (n) VALUES (first_value()) RETURNING n", "1"),
+        ("INSERT INTO history VALUES (first_value()) RETURNING n", "1"),
         ("INSERT INTO log (n) VALUES ((SELECT v FROM t WHERE k = 1)) RETURNING n", "1"),
+        ("INSERT INTO history VALUES ((SELECT v FROM t WHERE k = 1)) RETURNING n", "1"),
         ("INSERT INTO log (n) VALUES (0) RETURNING first_value()", "1"),
+        ("INSERT INTO history VALUES (0) RETURNING first_value()", "1"),
         ("INSERT INTO log (n) VALUES (0) RETURNING (SELECT v FROM t WHERE k = 1)", "1"),
+        ("INSERT INTO history VALUES (0) RETURNING (SELECT v FROM t WHERE k = 1)", "1"),
         ("INSERT INTO checked VALUES (1)", ""),
         ("INSERT INTO typed VALUES (1)", ""),
         ("INSERT INTO filled VALUES (1)", ""),
@@ -234,4 +221,48 @@ fn an_early_statement_waits_for_no_table_of_an_outdated_plan() {
     changer.run(world, "CREATE OR REPLACE VIEW v AS SELECT 7 AS k");
     changer.run(world, "BEGIN; LOCK child");
     assert_eq!(reader.ask(world, "SELECT k FROM v"), "7");
+}
+
+#[test]
+fn a_routine_locks_its_row_beside_the_timestamp_and_finds_each_earlier_commit() {
+    let (mut world, session, other) = third_node();
+    let world = &mut world;
+    other.run(
+        world,
+        "CREATE FUNCTION pay(id int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+            UPDATE t SET v = v + 1 WHERE k = id; INSERT INTO history VALUES (id);
+            RETURN (SELECT sum(v) FROM t);
+        END $$",
+    );
+    assert_eq!(session.ask(world, "SELECT pay(1)"), "1");
+    other.run(world, "UPDATE t SET v = 10 WHERE k IN (1, 2)");
+    let counts = |world: &World| ["TimestampKept", "LockedBeside"].map(|mark| hits(world, mark));
+    let before = counts(world);
+    let call = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pay(1)";
+    assert_eq!(session.ask(world, call), "21");
+    assert_eq!(counts(world), before.map(|count| count + 1));
+}
+
+#[test]
+fn the_references_behind_a_busy_one_stay_unlocked() {
+    let (mut world, session, other) = third_node();
+    let world = &mut world;
+    other.run(world, "CREATE TABLE pair (k int REFERENCES t, id int REFERENCES log)");
+    other.run(world, "INSERT INTO log (id) VALUES (1)");
+    other.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; DELETE FROM t WHERE k = 1");
+    session.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED");
+    session.send(world, "INSERT INTO pair VALUES (1, 1)");
+    assert!(session.waits(world));
+    assert_eq!(other.ask(world, "SELECT id FROM log FOR UPDATE NOWAIT"), "1");
+    other.run(world, "ROLLBACK");
+    assert_eq!(session.answer(world), "");
+
+    // Free rows are locked together.
+    session.run(
+        world,
+        "ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO pair VALUES (2, 1)",
+    );
+    assert_eq!(other.ask(world, "SELECT id FROM log FOR UPDATE NOWAIT"), "55P03");
+    assert_eq!(other.ask(world, "SELECT k FROM t WHERE k = 2 FOR UPDATE NOWAIT"), "55P03");
+    assert_eq!(session.ask(world, "INSERT INTO pair VALUES (3, 2)"), "23503");
 }

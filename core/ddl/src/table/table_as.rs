@@ -40,7 +40,7 @@ pub async fn create_from(
     context: &Rc<ExecContext>,
 ) -> Result<Option<u64>, SqlError> {
     context.require_role()?;
-    context.note_definition(&context.open.catalog().await?, false);
+    context.note_definition(&context.open.catalog().await?);
     let fields = planned.fields.as_deref().unwrap_or_default();
     let Some(oid) = table(create, fields, sources(planned), context).await? else {
         return Ok(None);

@@ -10,6 +10,7 @@ use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::routing::IndexRef;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::ordered_locks::LockOutcome;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -91,6 +92,38 @@ async fn exist(
         rows.iter().zip(exist).for_each(|(at, exists)| all[*at] = exists);
     }
     Ok(all)
+}
+
+/// Locks the free rows of the new references of several foreign keys in one round trip. The checks then need no request for them.
+/// It stops before a key that needs other steps first, so the locks keep their order.
+pub(super) async fn lock_free_references(
+    all: &[(&ForeignLink, &[Row])],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let txn = &context.open.txn;
+    let mut wanted = Vec::new();
+    let mut table_count = 0;
+    'links: for (link, rows) in all {
+        if KEYS_ASKED < wanted.len() + rows.len() || link.parent.descriptor.has_parts() {
+            break;
+        }
+        for referenced in link.parent_keys(&link.cast_rows(rows, context), &*context.catalog()?)? {
+            let ReferencedKeys { index_ref, keys, .. } = referenced;
+            if index_ref.index != IndexId(0)
+                || txn.is_closed(index_ref.table, TableLockMode::RowShare)
+            {
+                break 'links;
+            }
+            if !context.open.is_new(index_ref.table) && !txn.has_referenced(&keys) {
+                table_count += 1;
+                wanted.extend(keys.into_iter().map(|key| (unfenced(index_ref), key)));
+            }
+        }
+    }
+    if table_count < 2 {
+        return Ok(());
+    }
+    txn.lock_free_references(&wanted).await.map_err(|error| context.write_error(error))
 }
 
 /// Locks the rows of referenced entries of a unique index. Writers lock a row before its entries, and FOR UPDATE locks only the row.

@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::action::{self, RemovedKeys, action_for, event_for};
-use super::check::{check_added, check_removed, defer, have_references, lack_rows};
+use super::check::{
+    check_added, check_removed, defer, have_references, lack_rows, lock_free_references,
+};
 use super::link::{ForeignLink, await_for_nulls, find_key};
 use crate::trigger::{EventPlace, RowStage};
 use shardforge_base::error::SqlError;
@@ -162,6 +164,9 @@ impl KeySchedule {
         while let Some(id) = self.null_keys.pop() {
             await_for_nulls(id, context).await?;
         }
+        if end.is_none() && 1 < self.lists.len() && context.services.source.is_oracle_on_peer() {
+            Box::pin(self.lock_new_references(context)).await?;
+        }
         while !self.lists.is_empty() {
             context.tick(self.lists.len()).await;
             self.follow_catalog(context.open.catalog().await?)?;
@@ -195,6 +200,18 @@ impl KeySchedule {
         }
         self.lists.iter_mut().for_each(|list| list.is_searched = false);
         Ok(())
+    }
+
+    /// Locks the referenced rows of all lists at once, if no list has anything else to do.
+    async fn lock_new_references(&mut self, context: &ExecContext) -> Result<(), SqlError> {
+        self.follow_catalog(context.open.catalog().await?)?;
+        if self.lists.iter().any(|list| list.task != KeyTask::Added) {
+            return Ok(());
+        }
+        let mut lists = Vec::from_iter(&self.lists);
+        lists.sort_by_key(|list| list.head());
+        let references = lists.iter().map(|list| (&*list.link, &list.keys[list.next..]));
+        lock_free_references(&Vec::from_iter(references), context).await
     }
 
     /// Finds the foreign keys again if a trigger has changed the catalog. The events of a dropped key end.

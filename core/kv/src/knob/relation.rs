@@ -2,7 +2,7 @@
 
 /// The knobs that must be equal on all nodes.
 pub const UNIFORM_KNOBS: &[&str] = &[
-    // Safety: a schema change waits for as long as the lease of another node lasts.
+    // Safety: the oracle waits for as long as the lease of a silent node lasts.
     "catalog_lease",
     // Safety: a recovery from the loss of a majority skips the timestamps that another node may have granted.
     "oracle_ahead_ms",

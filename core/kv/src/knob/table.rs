@@ -302,8 +302,10 @@ knobs! {
     copy_doublings_max: u32 = 10, 0..=3;
     /// The memory of the copies in a cell. One of them may take a quarter.
     copies_bytes_max: usize = 16 << 20, (16 << 10)..=(1 << 20);
-    /// How long the catalog version of a grant counts as the newest one, from the time of its request.
-    catalog_lease: Duration = 20, 1..=100;
+    /// How long a catalog lease lasts, from the time of its request. A holder that does not answer delays schema changes and new leaders so long.
+    catalog_lease: Duration = 100, 10..=200;
+    /// How long a cell renews its catalog lease after its last statement.
+    catalog_lease_idle: Duration = 1_000, 0..=1_000;
     /// Spans of a read set. If there are more, those of each table or index are joined.
     read_pieces_max: usize = 8_192, 1..=16;
     /// Time limit for one attempt to send a request to a shard.

@@ -67,6 +67,7 @@ impl Replica {
         Ok(ShardResponse::TableLocked(token, self.leader.borrow().locks.closed_from(body.table)))
     }
 
+    /// Places a fence. The answer names a transaction of PREPARE TRANSACTION that uses the table, if there is one.
     pub(super) async fn place_fence(
         &self,
         body: &FenceBody,
@@ -78,7 +79,8 @@ impl Replica {
         self.leader.borrow_mut().fences.owners.insert(table, (txn, Some(now)));
         // Commits evaluated from now on see this version. Those evaluated earlier precede the fence in the log.
         self.propose(term, Part::PlaceFence { table, version, txn }, Tail::default()).await?;
-        Ok(ShardResponse::Done)
+        let user = self.applied_prepared_user(table);
+        Ok(user.map_or(ShardResponse::Done, |user| ShardResponse::Users(vec![user])))
     }
 
     /// Removes the fences of tables that do not exist any more. The threshold must be above the end of every transaction

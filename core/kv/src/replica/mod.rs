@@ -29,6 +29,7 @@
 pub mod advisory;
 mod block;
 mod catalog;
+mod catalog_lease;
 mod claim;
 pub mod clocks;
 mod closed;

@@ -94,6 +94,8 @@ pub trait OtherShards {
     /// Ends the read leases up to an epoch, and returns a timestamp after it. For `u64::MAX` that is granted after this call.
     /// `Err` is temporary: try again later.
     fn recall_leases(&self, epoch: u64) -> LocalBoxFuture<'static, Result<Timestamp, ()>>;
+    /// Ends the catalog leases of a node. Returns `false` if it does not answer.
+    fn revoke_lease_of(&self, node: NodeId) -> LocalBoxFuture<'static, bool>;
     /// Sends a request that may be executed twice to a shard. `Err` means that there is no usable answer at present.
     fn ask(
         &self,

@@ -1,7 +1,7 @@
 //! Read leases: a leader's promise to call the oracle before it commits a write to a table or index.
 //!
 //! That call is a *recall*. It begins a new *lease epoch*, which each grant shows. So a node may read its copy of the rows at each
-//! timestamp of the epoch in which it got the lease. No holder is asked, and no clock is used.
+//! timestamp of the epoch in which it got the lease. Its catalog lease shows that this epoch still lasts.
 //! See `docs/decisions/1410-read-leases.md`.
 //!
 //! # Invariants
@@ -118,16 +118,18 @@ impl Replica {
     /// epoch before. So of the first writes to the shards of a table, only one is pushed.
     pub(super) async fn end_lease_epoch(&self, epoch: u64) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
-        self.enter().await?;
-        if let Some(began) =
-            self.leader.borrow().last_recall.filter(|began| epoch < began.lease_epoch)
-        {
+        let term = self.enter().await?;
+        let later_recall =
+            || self.leader.borrow().last_recall.filter(|began| epoch < began.lease_epoch);
+        if let Some(began) = later_recall() {
+            return Ok(ShardResponse::Granted(began));
+        }
+        let _pause = self.revoke_catalog_leases(term).await?;
+        if let Some(began) = later_recall() {
             return Ok(ShardResponse::Granted(began));
         }
         self.leader.borrow_mut().lease_recalls += 1;
-        let response = self
-            .timestamps(&TimestampBody { count: 1, at_least: Timestamp::ZERO, hold: None })
-            .await?;
+        let response = self.timestamps(&TimestampBody::ONE).await?;
         if let ShardResponse::Granted(grant) = response {
             self.leader.borrow_mut().last_recall = Some(grant);
         }

@@ -19,6 +19,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::advisory::AdvisoryState;
 use super::catalog::CatalogWrites;
+use super::catalog_lease::CatalogLeases;
 use super::clocks::PeerClocks;
 use super::closed::ClosedTimestamps;
 use super::error::ReplicaError;
@@ -109,6 +110,7 @@ pub(super) struct Leader {
     pub(super) hold_over: Option<Event>,
     pub(super) catalog_changes: u64,
     pub(super) catalog_writes: CatalogWrites,
+    pub(super) catalog_leases: CatalogLeases,
     pub(super) read_leases: ReadLeases,
     /// The recalls that the system shard has served in this term.
     pub(super) lease_recalls: u64,

@@ -266,6 +266,8 @@ pub enum RequestBody {
     Lease(LeaseBody),
     /// Ends the lease epochs up to this one. For the system shard. Response: `Granted`, with a timestamp after them.
     RecallLeases(u64),
+    /// Ends the catalog leases of the receiving node. Response: `Done`.
+    RevokeCatalogLease,
 }
 
 /// The reads that a follower serves.
@@ -296,6 +298,7 @@ impl RequestBody {
         match self {
             Self::Timestamp(_)
             | Self::RecallLeases(_)
+            | Self::RevokeCatalogLease
             | Self::Beat(_)
             | Self::Keep { .. }
             | Self::Release { .. }
@@ -444,6 +447,13 @@ pub struct TimestampBody {
     pub at_least: Timestamp,
     /// A transaction that is about to change the catalog. Other requests then wait for a short time.
     pub hold: Option<TxnId>,
+    /// The sender, if it asks for a catalog lease.
+    pub lease_for: Option<NodeId>,
+}
+
+impl TimestampBody {
+    /// A request for any one timestamp.
+    pub const ONE: Self = Self { count: 1, at_least: Timestamp::ZERO, hold: None, lease_for: None };
 }
 
 /// A request for a read lease.
@@ -626,12 +636,14 @@ pub struct Grant {
     pub catalog_version: u64,
     /// The epoch of read leases. Only a grant of the oracle has one, and not one that a transaction derives.
     pub lease_epoch: u64,
+    /// Whether the sender has got a catalog lease. It lasts from the time of the request.
+    pub has_lease: bool,
 }
 
 impl Grant {
     /// Returns a timestamp with its catalog version, without a lease epoch.
     pub fn derived(first: Timestamp, catalog_version: u64) -> Self {
-        Self { first, catalog_version, lease_epoch: 0 }
+        Self { first, catalog_version, ..Self::default() }
     }
 }
 

@@ -246,7 +246,7 @@ impl Replica {
         txn: TxnId,
         held: Option<Timestamp>,
     ) -> Result<ShardResponse, ReplicaError> {
-        let body = TimestampBody { count: 1, at_least: Timestamp::ZERO, hold: None };
+        let body = TimestampBody::ONE;
         // This also proves the leadership.
         let ShardResponse::Granted(grant) = self.timestamps(&body).await? else {
             return Err(ReplicaError::NotReady);

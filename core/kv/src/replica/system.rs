@@ -15,6 +15,7 @@ use crate::shard::topology::Topology;
 use crate::step::event::Event;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
 /// A catalog version or a lease epoch consists of the leader's term and, below this bit, a counter. So two leaders never return the
@@ -39,6 +40,7 @@ impl Replica {
             self.config.clocks.set_peers(topology.gateways().filter(|node| Some(*node) != me));
         }
         let now = self.ports.clock.now();
+        let elected_at = now.mono;
         let clock_ms = self.config.clocks.majority(now).confirmed_ms();
         let (mut oracle, period) =
             Oracle::new(limit, &self.ports.machine.clock_history(), clock_ms, now.mono);
@@ -60,6 +62,9 @@ impl Replica {
             let now = self.ports.clock.now().mono;
             for (node, (incarnation, heard)) in &*self.lives.borrow() {
                 leader.liveness.expect(*node, *incarnation, *heard, now);
+            }
+            for node in self.gateways() {
+                leader.catalog_leases.record(node, elected_at);
             }
         }
         self.ports.clock.spawn_detached(self.clone().judge_nodes(term));
@@ -206,9 +211,12 @@ impl Replica {
         if let Some(limit) = limit {
             self.extend(term, limit).wait().await;
         }
+        let _pause = match body.hold {
+            Some(_) => Some(Box::pin(self.revoke_catalog_leases(term)).await?),
+            None => None,
+        };
         loop {
             // Confirm the leadership before each attempt, because only the current leader may grant timestamps.
-            let term = self.enter().await?;
             self.confirm(term).await?;
             let now = self.ports.clock.now();
             let granting = {
@@ -223,7 +231,7 @@ impl Replica {
                         self.leader.borrow_mut().hold_over.get_or_insert_default();
                     }
                     self.extend_in_time(term);
-                    return Ok(ShardResponse::Granted(self.grant_from(first)));
+                    return Ok(ShardResponse::Granted(self.grant_from(first, body, now.mono)));
                 }
                 // The timestamps would exceed the replicated limit. Raise it and try again.
                 Granting::Extend(limit) => {
@@ -263,7 +271,7 @@ impl Replica {
         };
         let Granting::Granted(first) = granting else { return None };
         self.extend_in_time(term);
-        Some(ShardResponse::Granted(self.grant_from(first)))
+        Some(ShardResponse::Granted(self.grant_from(first, body, now.mono)))
     }
 
     /// Gets a timestamp from the system shard and reads keys of this shard at it.
@@ -274,11 +282,7 @@ impl Replica {
         catalog_version: u64,
     ) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
-        let body = RequestBody::Timestamp(TimestampBody {
-            count: 1,
-            at_least: Timestamp::ZERO,
-            hold: None,
-        });
+        let body = RequestBody::Timestamp(TimestampBody::ONE);
         let Ok(ShardResponse::Granted(grant)) = self.ports.cluster.ask(SYSTEM_SHARD, body).await
         else {
             return Err(ReplicaError::NotReady);
@@ -300,13 +304,16 @@ impl Replica {
         Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 
-    fn grant_from(&self, first: Timestamp) -> Grant {
-        let leader = self.leader.borrow();
+    /// Completes a grant, with the catalog lease that its request asks for. A node that trusts no clock gives none.
+    fn grant_from(&self, first: Timestamp, body: &TimestampBody, now: Mono) -> Grant {
+        let leader = &mut *self.leader.borrow_mut();
+        let holder = body.lease_for.filter(|_| self.config.lease);
         let term = leader.term << TERM_SHIFT;
         Grant {
             first,
             catalog_version: term + leader.catalog_changes,
             lease_epoch: term + leader.lease_recalls,
+            has_lease: holder.is_some_and(|node| leader.catalog_leases.give(node, now)),
         }
     }
 

@@ -500,6 +500,10 @@ impl Replica {
             return;
         }
         let mut leader = self.leader.borrow_mut();
+        crate::invariant!(
+            leader.catalog_leases.are_over(self.ports.clock.now().mono),
+            "the catalog changes during a lease"
+        );
         leader.catalog_changes += 1;
         crate::mark!(CatalogProposed, self.shard(), body.txn.id.node);
         leader.catalog_writes.add(body);

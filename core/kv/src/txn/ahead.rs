@@ -101,7 +101,7 @@ impl Transaction {
         target: Option<LockTarget>,
         catalog_version: u64,
     ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
-        let asked = self.source.router.clock().now().mono;
+        let asked = self.source.oracle.asked_now();
         match self
             .source
             .ask(shard, RequestBody::BeginAndGet { read, target, catalog_version })

@@ -12,7 +12,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::buffer::Share;
 use super::error::{READ_CHANGED, TxnError};
@@ -26,8 +27,8 @@ use super::types::Isolation;
 use super::window::{WindowKind, WriteWindow};
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
-    CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
-    TimestampBody, Wait,
+    CommitBody, CommitOutcome, Grant, LockedKey, RefreshSpan, RequestBody, ResolveBody,
+    ShardResponse, TimestampBody, Wait,
 };
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::border::{Critical, PanicSite};
@@ -36,6 +37,12 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
+
+/// After a push, commits request a spare timestamp for the time of so many round trips to the oracle.
+const SPARE_GRANT_ROUND_TRIPS: u32 = 50;
+
+/// A timestamp that is on its way.
+type SpareGrant = LocalBoxFuture<'static, Result<Grant, TxnError>>;
 
 /// A commit in progress.
 struct Attempt {
@@ -224,6 +231,7 @@ impl Transaction {
             let began = self.source.router.clock().now().mono;
             attempt.deadline = began + self.source.config.commit_patience;
             self.stamp_record(&mut attempt.share, attempt.at);
+            let spare = self.request_spare_grant(&attempt, began);
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
                 Ok(Tried::Lost) => {
@@ -243,7 +251,7 @@ impl Transaction {
                 // persists.
                 CommitOutcome::Pushed(floor) => {
                     crate::mark!(CommitPushed, attempt.share.shard);
-                    attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
+                    attempt.at = Box::pin(self.after_push(floor, &attempt, spare)).await?;
                     attempt.previous = Some(self.source.router.clock().now().mono.since(began));
                 }
                 CommitOutcome::Changed(_) => {
@@ -257,6 +265,37 @@ impl Transaction {
             }
         }
         Err(pushed_too_often())
+    }
+
+    /// Requests the timestamp for a second attempt beside the first one, if a reader has lately pushed a commit of this cell.
+    fn request_spare_grant(&self, attempt: &Attempt, now: Mono) -> Option<SpareGrant> {
+        let is_useful = now < self.source.expects_pushes_until.get()
+            && attempt.previous.is_none()
+            && !attempt.catalog
+            && self.state.borrow().journal.is_none()
+            && self.source.is_oracle_on_peer();
+        let oracle = &self.source.oracle;
+        is_useful.then(|| oracle.request_grant(Timestamp::ZERO, attempt.deadline).boxed_local())
+    }
+
+    /// Returns the timestamp for the attempt after a push to `floor`.
+    async fn after_push(
+        &self,
+        floor: Timestamp,
+        attempt: &Attempt,
+        spare: Option<SpareGrant>,
+    ) -> Result<Timestamp, TxnError> {
+        let now = self.source.router.clock().now().mono;
+        self.source
+            .expects_pushes_until
+            .set(now + SPARE_GRANT_ROUND_TRIPS * self.source.oracle.round_trip());
+        if let Some(spare) = spare
+            && let Ok(grant) = spare.await
+            && floor <= grant.first
+        {
+            return self.check_commit_grant(grant).await;
+        }
+        self.commit_timestamp(floor, attempt.catalog).await
     }
 
     fn attempt(&self, share: Share) -> Attempt {
@@ -432,13 +471,23 @@ impl Transaction {
         let oracle = &self.source.oracle;
         let deadline = self.commit_deadline();
         let grant = if catalog || 1 < count {
-            oracle.grant_last(TimestampBody { count, at_least: floor, hold }, deadline).await?
+            oracle
+                .grant_last(
+                    TimestampBody { count, at_least: floor, hold, lease_for: None },
+                    deadline,
+                )
+                .await?
         } else {
             oracle.grant(floor, deadline).await?
         };
         if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
             return Err(TxnError::Serialization(super::table::CATALOG_CHANGED));
         }
+        self.check_commit_grant(grant).await
+    }
+
+    /// Returns the timestamp of a grant if all reads are valid at it.
+    async fn check_commit_grant(&self, grant: Grant) -> Result<Timestamp, TxnError> {
         if grant.catalog_version != self.catalog_version()
             && self.options.isolation == Isolation::Serializable
         {

@@ -140,27 +140,21 @@ impl Copies {
 pub(super) struct TableCopies(RefCell<Copies>);
 
 impl TxnSource {
-    /// Whether this cell may have a copy of a table.
-    #[inline]
-    pub fn has_copies(&self) -> bool {
-        !self.copies.0.borrow().demands.is_empty()
-    }
-
     /// Reads one row from a copy, in a transaction of its own. The inner `None` means that there is no such row. Returns `None` if
-    /// there is no copy, or if no grant confirms it and the version of the catalog. It does not wait for an election.
-    pub async fn read_copied(&self, key: &Key, catalog_version: u64) -> Option<Option<Found>> {
-        let (found, lease_epoch) = {
-            let copies = &mut *self.copies.0.borrow_mut();
-            copies.enter_epoch(self.oracle.lease_epoch().0);
-            let demand = copies.demands.get_mut(key.0.first_chunk()?)?;
-            let found = demand.copy.as_ref()?.get(key);
-            demand.reads = demand.reads.saturating_add(1);
-            (found, copies.epoch)
-        };
-        let deadline = self.router.clock().now().mono + knob::attempt_guess_timeout();
-        let grant = self.oracle.grant(Timestamp::ZERO, deadline).await.ok()?;
-        (grant.catalog_version == catalog_version && grant.lease_epoch == lease_epoch)
-            .then_some(found)
+    /// there is no copy, or if no catalog lease confirms it and the version of the catalog.
+    #[inline(never)]
+    pub fn try_read_copy(&self, catalog_version: u64, key: &Key) -> Option<Option<Found>> {
+        let copies = &mut *self.copies.0.borrow_mut();
+        copies.enter_epoch(self.oracle.lease_epoch().0);
+        let demand = copies.demands.get_mut(key.0.first_chunk()?)?;
+        let copy = demand.copy.as_ref()?;
+        self.oracle.keep_lease();
+        if self.leased_catalog_version() != Some(catalog_version) {
+            return None;
+        }
+        crate::mark!(CopyRead);
+        demand.reads = demand.reads.saturating_add(1);
+        Some(copy.get(key))
     }
 
     /// Whether this cell has a copy of the table or index of a key.

@@ -2,7 +2,7 @@
 //!
 //! The statement reads at the newest timestamp that its cell has seen. A leader serves such a read only if its keys have no later
 //! write. So the snapshot contains each commit that was acknowledged before the statement began. The grant then confirms the
-//! catalog. Otherwise the statement is *outdated*, and its session runs it again with the granted timestamp.
+//! catalog, or for a query the catalog lease. Otherwise the statement is *outdated*, and its session runs it again with the granted timestamp.
 //!
 //! # Invariants
 //!
@@ -28,6 +28,14 @@ pub(super) struct EarlyStatement {
     /// Whether it has read a copy of a table. The grant must then show the assumed lease epoch.
     has_read_copy: bool,
     is_outdated: bool,
+}
+
+impl EarlyStatement {
+    /// Whether its result is valid with the versions of a time after its start.
+    fn holds_at(&self, later: Grant) -> bool {
+        let is_recalled = self.has_read_copy && later.lease_epoch != self.assumed.lease_epoch;
+        !self.is_outdated && !is_recalled && later.catalog_version == self.assumed.catalog_version
+    }
 }
 
 /// How an early statement has ended.
@@ -90,17 +98,30 @@ impl Transaction {
         true
     }
 
-    /// Waits for the grant of an early statement, and moves the transaction to it.
+    /// Waits for the grant of an early statement, and moves the transaction to it. `is_query` means that the statement has not
+    /// locked or written. It then keeps its timestamp if the lease confirms it first.
     ///
     /// # Errors
     ///
     /// [`TxnError::Unavailable`] if the oracle does not answer.
-    pub fn end_early(&self) -> impl Future<Output = Result<EarlyOutcome, TxnError>> {
+    pub fn end_early(
+        &self,
+        is_query: bool,
+    ) -> impl Future<Output = Result<EarlyOutcome, TxnError>> {
         // The statement ends now, also if the caller does not wait.
         let early = self.state.borrow_mut().early.take();
         async move {
-            let Some(early) = early else { return Ok(EarlyOutcome::Confirmed) };
-            let grant = early.grant.await?;
+            let Some(mut early) = early else { return Ok(EarlyOutcome::Confirmed) };
+            let oracle = &self.source.oracle;
+            let grant = match (&mut early.grant).now_or_never() {
+                Some(granted) => granted?,
+                None if is_query && oracle.has_lease() && early.holds_at(oracle.newest()) => {
+                    crate::mark!(LeaseConfirmed);
+                    self.begin_at(Grant::derived(self.read_timestamp(), self.catalog_version()));
+                    return Ok(EarlyOutcome::Confirmed);
+                }
+                None => (&mut early.grant).await?,
+            };
             let newest = {
                 let state = &mut *self.state.borrow_mut();
                 if state.is_start_assumed {
@@ -117,11 +138,7 @@ impl Transaction {
                     false => Grant::derived(state.at, state.catalog_version),
                 }
             };
-            let is_recalled = early.has_read_copy && grant.lease_epoch != early.assumed.lease_epoch;
-            if early.is_outdated
-                || is_recalled
-                || grant.catalog_version != early.assumed.catalog_version
-            {
+            if !early.holds_at(grant) {
                 self.begin_ahead(newest, None);
                 return Ok(EarlyOutcome::Outdated);
             }

@@ -2,21 +2,25 @@
 //!
 //! Transactions that ask while a request is in progress wait for the next one. So a timestamp is always granted after
 //! it was asked for, and the order of timestamps agrees with real time.
+//!
+//! Some requests also ask for a catalog lease (`replica::catalog_lease`).
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
 use super::error::TxnError;
 use super::router::{Repeat, Router, SendError};
+use super::source::NodeTransactions;
 use crate::knob;
 use crate::replica::ports::OtherShards;
 use crate::replica::request::{Grant, RequestBody, ShardResponse, TimestampBody};
 use crate::step::channel::oneshot;
-use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
@@ -33,13 +37,28 @@ struct State {
     waiting: Waiting,
 }
 
+/// A lease is renewed after one part in so many of its time.
+const RENEWAL_SHARE: u32 = 3;
+
+/// The start of a request. A catalog lease in its response begins then.
+#[derive(Clone, Copy)]
+pub(super) struct RequestStart {
+    at: Mono,
+    /// The revocations that the node had received. A further one ends the lease, also if it overtakes the response.
+    revocations: u64,
+}
+
 /// The oracle's client in one cell.
 pub struct OracleClient {
     me: Weak<Self>,
     router: Rc<Router>,
     state: RefCell<State>,
-    /// The highest catalog version of all grants, and when the last one was requested.
-    catalog: Cell<(u64, Mono)>,
+    common: Arc<NodeTransactions>,
+    /// The highest catalog version of all grants.
+    catalog_version: Cell<u64>,
+    lease: Cell<Option<RequestStart>>,
+    /// Until when a task renews the lease without transactions. `None` if that task does not run.
+    lease_wanted_until: Cell<Option<Mono>>,
     /// About the shortest of the recent times for a grant. Zero if the oracle is in this cell.
     round_trip: Cell<Duration>,
     /// The highest timestamp of all grants and commits.
@@ -50,13 +69,16 @@ pub struct OracleClient {
 
 impl OracleClient {
     /// Creates a client that sends its requests through `router`.
-    pub fn new(router: Rc<Router>) -> Rc<Self> {
-        let (state, catalog, round_trip, newest, lease_epoch) = Default::default();
+    pub fn new(router: Rc<Router>, common: Arc<NodeTransactions>) -> Rc<Self> {
+        let (state, catalog_version, round_trip, newest, lease_epoch) = Default::default();
         Rc::new_cyclic(|me| Self {
             me: me.clone(),
             router,
             state,
-            catalog,
+            common,
+            catalog_version,
+            lease: Cell::default(),
+            lease_wanted_until: Cell::default(),
             round_trip,
             newest,
             lease_epoch,
@@ -122,11 +144,11 @@ impl OracleClient {
         if 0 < self.state.borrow().requests {
             return None;
         }
-        let body = RequestBody::Timestamp(TimestampBody { count: 1, at_least, hold: None });
-        match self.router.try_send(SYSTEM_SHARD, body) {
-            Some(Ok(ShardResponse::Granted(grant))) => {
-                Some(self.noted(grant, self.router.clock().now().mono))
-            }
+        let asked = self.asked_now();
+        let body =
+            TimestampBody { at_least, lease_for: self.lease_for(asked), ..TimestampBody::ONE };
+        match self.router.try_send(SYSTEM_SHARD, RequestBody::Timestamp(body)) {
+            Some(Ok(ShardResponse::Granted(grant))) => Some(self.noted(grant, asked)),
             Some(_) | None => None,
         }
     }
@@ -145,8 +167,9 @@ impl OracleClient {
 
     async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {
         let others = u64::from(body.count.saturating_sub(1));
-        let body = RequestBody::Timestamp(body);
-        let asked = self.router.clock().now().mono;
+        let asked = self.asked_now();
+        let body =
+            RequestBody::Timestamp(TimestampBody { lease_for: self.lease_for(asked), ..body });
         match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Granted(grant)) => {
                 let last = Timestamp(grant.first.0 + others);
@@ -181,8 +204,9 @@ impl OracleClient {
             let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
             let at_least = batch.iter().map(|(floor, _)| *floor).max().unwrap_or_default();
             let deadline = self.router.clock().now().mono + knob::timestamp_timeout();
-            let granted =
-                self.request(TimestampBody { count, at_least, hold: None }, deadline).await;
+            let granted = self
+                .request(TimestampBody { count, at_least, ..TimestampBody::ONE }, deadline)
+                .await;
             for (number, (_, sender)) in (0u64..).zip(batch) {
                 let numbered =
                     |grant: Grant| Grant { first: Timestamp(grant.first.0 + number), ..grant };
@@ -193,13 +217,64 @@ impl OracleClient {
 }
 
 impl OracleClient {
-    /// Returns the newest catalog version, or `None` if the last grant is too old to show it.
-    pub fn leased_catalog_version(&self) -> Option<u64> {
-        let (version, asked) = self.catalog.get();
-        (self.router.clock().now().mono.since(asked) < knob::catalog_lease()).then_some(version)
+    pub(super) fn asked_now(&self) -> RequestStart {
+        RequestStart {
+            at: self.router.clock().now().mono,
+            revocations: self.common.revocations.get(),
+        }
     }
 
-    /// Returns a catalog version that contains every change for which `TxnSource::await_catalog_leases` has returned.
+    /// Whether the cell has a lease that is younger than `age` and was not revoked.
+    fn has_lease_within(&self, age: Duration, now: RequestStart) -> bool {
+        self.lease
+            .get()
+            .is_some_and(|lease| lease.revocations == now.revocations && now.at < lease.at + age)
+    }
+
+    /// Returns this node if a request should renew the lease.
+    fn lease_for(&self, now: RequestStart) -> Option<NodeId> {
+        (!self.has_lease_within(knob::catalog_lease() / RENEWAL_SHARE, now))
+            .then(|| self.router.node())
+    }
+
+    /// Whether the catalog version and the lease epoch of [`Self::newest`] are the present ones.
+    pub(super) fn has_lease(&self) -> bool {
+        self.has_lease_within(knob::catalog_lease(), self.asked_now())
+    }
+
+    /// Renews the lease for some time, so that the next statement finds one. A lease from too far away would arrive after its end.
+    pub(super) fn keep_lease(&self) {
+        let clock = self.router.clock();
+        if self.round_trip.get() < knob::catalog_lease()
+            && self
+                .lease_wanted_until
+                .replace(Some(clock.now().mono + knob::catalog_lease_idle()))
+                .is_none()
+            && let Some(me) = self.me.upgrade()
+        {
+            clock.spawn_detached(me.renew_lease());
+        }
+    }
+
+    async fn renew_lease(self: Rc<Self>) {
+        let clock = self.router.clock();
+        while self.lease_wanted_until.get().is_some_and(|until| clock.now().mono < until) {
+            let now = self.asked_now();
+            if self.lease_for(now).is_some() {
+                // After a failure, statements ask the oracle themselves.
+                let _ = self.grant(Timestamp::ZERO, now.at + knob::catalog_lease()).await;
+            }
+            clock.sleep_until(now.at + knob::catalog_lease() / RENEWAL_SHARE).await;
+        }
+        self.lease_wanted_until.set(None);
+    }
+
+    /// Returns the newest catalog version, or `None` if the cell has no lease.
+    pub fn leased_catalog_version(&self) -> Option<u64> {
+        self.has_lease().then(|| self.catalog_version.get())
+    }
+
+    /// Returns a catalog version that contains every committed change.
     pub async fn catalog_version(&self, deadline: Mono) -> Result<u64, TxnError> {
         match self.leased_catalog_version() {
             Some(version) => Ok(version),
@@ -207,13 +282,15 @@ impl OracleClient {
         }
     }
 
-    /// Keeps the catalog version of a grant that was requested at `asked`.
-    pub(super) fn noted(&self, grant: Grant, asked: Mono) -> Grant {
+    /// Keeps the versions and the lease of a grant.
+    pub(super) fn noted(&self, grant: Grant, asked: RequestStart) -> Grant {
         self.note_granted(grant.first);
         self.lease_epoch.update(|known| known.max((grant.lease_epoch, grant.first)));
-        let (version, last) = self.catalog.get();
-        self.catalog.set((version.max(grant.catalog_version), last.max(asked)));
-        let taken = self.router.clock().now().mono.since(asked);
+        self.catalog_version.update(|known| known.max(grant.catalog_version));
+        if grant.has_lease && self.lease.get().is_none_or(|lease| lease.at <= asked.at) {
+            self.lease.set(Some(asked));
+        }
+        let taken = self.router.clock().now().mono.since(asked.at);
         self.round_trip
             .update(|known| if known.is_zero() { taken } else { taken.min(known + known / 8) });
         grant
@@ -227,7 +304,12 @@ impl OracleClient {
     /// Returns the highest timestamp that this cell has seen, with the highest catalog version and lease epoch.
     pub(super) fn newest(&self) -> Grant {
         let lease_epoch = self.lease_epoch.get().0;
-        Grant { first: self.newest.get(), catalog_version: self.catalog.get().0, lease_epoch }
+        Grant {
+            first: self.newest.get(),
+            catalog_version: self.catalog_version.get(),
+            lease_epoch,
+            has_lease: false,
+        }
     }
 
     /// Returns the highest lease epoch that this cell has seen, and a timestamp up to which no later one has begun.
@@ -257,6 +339,15 @@ impl OtherShards for OracleClient {
                 Ok(ShardResponse::Granted(grant)) => Ok(grant.first),
                 Ok(_) | Err(_) => Err(()),
             }
+        })
+    }
+
+    fn revoke_lease_of(&self, node: NodeId) -> LocalBoxFuture<'static, bool> {
+        let router = Rc::clone(&self.router);
+        Box::pin(async move {
+            let answer =
+                router.ask_replica(node, SYSTEM_SHARD, RequestBody::RevokeCatalogLease).await;
+            answer == Some(Ok(ShardResponse::Done))
         })
     }
 

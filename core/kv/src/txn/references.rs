@@ -136,16 +136,7 @@ impl Transaction {
         if self.options.isolation == Isolation::Serializable {
             return self.lock_referenced_keys(index_ref, keys, wait).await;
         }
-        let reports_exclusive = self.options.isolation == Isolation::RepeatableRead;
-        let target = LockTarget::Row { only_reads: true, is_fixed: false, reports_exclusive };
-        let lock = |(key, hash): &RoutedKey| KeyLock {
-            index_ref,
-            key: key.clone(),
-            hash: *hash,
-            mode: LockMode::KeyShared,
-            target,
-        };
-        let locks = Vec::from_iter(keys.iter().map(lock));
+        let locks = Vec::from_iter(keys.iter().map(|key| self.reference_lock(index_ref, key)));
 
         // A free row of the statement's snapshot needs no new timestamp.
         let mut outcomes = self.lock_free_rows(&locks).await?;
@@ -156,6 +147,30 @@ impl Transaction {
         outcomes.resize(locks.len(), LockOutcome::Outdated);
         Box::pin(self.await_referenced(&locks, &mut outcomes, wait)).await?;
         Ok(outcomes)
+    }
+
+    /// Locks the rows of references to several tables in one round trip, up to the first one that needs a wait. [`Self::has_referenced`]
+    /// then reports them. It does nothing at SERIALIZABLE.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard does not answer.
+    pub async fn lock_free_references(
+        &self,
+        keys: &[(IndexRef, RoutedKey)],
+    ) -> Result<(), TxnError> {
+        if self.options.isolation == Isolation::Serializable {
+            return Ok(());
+        }
+        let locks = keys.iter().map(|(index_ref, key)| self.reference_lock(*index_ref, key));
+        self.lock_free_rows(&Vec::from_iter(locks)).await.map(drop)
+    }
+
+    fn reference_lock(&self, index_ref: IndexRef, routed: &RoutedKey) -> KeyLock {
+        let (key, hash) = routed;
+        let reports_exclusive = self.options.isolation == Isolation::RepeatableRead;
+        let target = LockTarget::Row { only_reads: true, is_fixed: false, reports_exclusive };
+        KeyLock { index_ref, key: key.clone(), hash: *hash, mode: LockMode::KeyShared, target }
     }
 
     /// Whether [`Self::lock_referenced`] has found all these keys before, and the transaction has not written them.

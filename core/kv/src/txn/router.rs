@@ -84,6 +84,10 @@ impl Router {
         Self { node, calls, clock, cache, steps: RefCell::default() }
     }
 
+    pub(super) fn node(&self) -> NodeId {
+        self.node
+    }
+
     /// Returns the cached shard map and leaders.
     pub fn cache(&self) -> &Rc<ShardCache> {
         &self.cache
@@ -264,28 +268,16 @@ impl Router {
         }
     }
 
-    /// Whether no other node sends messages to this one.
-    pub(super) fn is_alone(&self) -> bool {
-        self.calls.nodes().len() <= 1
-    }
-
-    /// Sends a request to each node that may run transactions. Repeats it until the node answers, and passes the response to `take`.
-    pub(super) async fn ask_nodes(
-        &self,
-        body: impl Fn() -> RequestBody,
-        mut take: impl FnMut(ShardResponse),
-    ) {
-        for node in self.calls.nodes() {
+    /// Sends a request to all nodes that may run transactions, and returns their responses. Repeats it until each node answers.
+    pub(super) async fn ask_nodes(&self, body: RequestBody) -> Vec<ShardResponse> {
+        let request = Rc::new(request_to(SYSTEM_SHARD, body));
+        let ask = async |node| {
             // Skip a node that has stopped sending messages.
             while self.calls.nodes().contains(&node) {
-                let request = request_to(SYSTEM_SHARD, body());
                 let until = self.clock.now().mono + knob::attempt_timeout();
-                let call = self.calls.call(node, Rc::new(request));
+                let call = self.calls.call(node, Rc::clone(&request));
                 match self.clock.timeout_at(until, call).await.ok() {
-                    Some(Ok(response)) => {
-                        take(response);
-                        break;
-                    }
+                    Some(Ok(response)) => return Some(response),
                     None => {}
                     Some(Err(_)) => {
                         let pause = self.clock.now().mono + backoff(u32::MAX);
@@ -293,7 +285,10 @@ impl Router {
                     }
                 }
             }
-        }
+            None
+        };
+        let all = futures_util::future::join_all(self.calls.nodes().into_iter().map(ask));
+        all.await.into_iter().flatten().collect()
     }
 
     /// As [`Self::send`], without waiting. Returns `None` if the leader is on another node or would have to wait.

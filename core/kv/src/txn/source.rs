@@ -65,6 +65,8 @@ struct Renewal {
 pub struct NodeTransactions {
     /// The number of the last transaction.
     begun: SharedCounter,
+    /// The revocations of catalog leases that have arrived.
+    pub(super) revocations: SharedCounter,
     /// The transactions with locks in the system shard. Its leader needs a complete list from each node.
     system_holders: ShortLock<BTreeSet<TxnId>>,
     pub(super) stale: ShortLock<StaleReads>,
@@ -86,6 +88,8 @@ pub struct TxnSource {
     pub(super) advisory: AdvisorySessions,
     pub(super) read_times: ReadTimes,
     pub(super) lacks_majority: Cell<bool>,
+    /// Until when commits request a timestamp for a second attempt beside the first one.
+    pub(super) expects_pushes_until: Cell<Mono>,
     /// The number of waits for locks that the system shard has a report of.
     pub(super) reported_waits: Cell<u32>,
     /// One for each `WindowKind`. All cells use those of the storage cell.
@@ -129,6 +133,7 @@ impl TxnSource {
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
             lacks_majority: Cell::new(false),
+            expects_pushes_until: Cell::default(),
             reported_waits: Cell::new(0),
             windows: [(); 2].map(|()| WriteWindow::new(router.clock().clone())),
             router,
@@ -331,31 +336,25 @@ impl TxnSource {
         txns
     }
 
-    /// Whether only the other cells of this node may have leases of the catalog. Ending those takes no longer than a message.
-    pub fn has_only_local_leases(&self) -> bool {
-        self.cells.has_others() && self.router.is_alone()
+    /// Returns the nodes that have served some reads, by the cached leaders. Empty if the cluster has one node.
+    pub fn nodes_of(&self, reads: &super::types::CountedReads) -> BTreeSet<NodeId> {
+        let node_of = |(shard, [_, requests]): (&ShardId, &[u64; 2])| match requests {
+            0 => Some(self.node),
+            _ => self.router.cache().leader(*shard),
+        };
+        reads.iter().filter(|_| !self.router.is_single_node()).filter_map(node_of).collect()
     }
 
-    /// Waits until no cell of any node takes a catalog version from before this call for the newest one.
-    pub async fn await_catalog_leases(&self) {
-        let clock = self.router.clock();
-        let asked = clock.now().mono;
-        let end = clock.now().mono + knob::catalog_lease();
-        // A node without peers can pass the newest version to its cells. Otherwise, or if that fails, the leases must expire.
-        let announce = async {
-            let grant = match self.cells.is_storage() {
-                true => self.oracle.try_grant(Timestamp::ZERO)?,
-                false => self.oracle.grant(Timestamp::ZERO, end).await.ok()?,
-            };
-            let note =
-                move |cell_source: Rc<Self>| async move { cell_source.oracle.noted(grant, asked) };
-            self.cells.ask_all(note).await;
-            Some(())
-        };
-        if !self.router.is_alone() || !matches!(clock.timeout_at(end, announce).await, Ok(Some(())))
-        {
-            clock.sleep_until(end).await;
+    /// Renews the catalog lease for some time if the oracle is on another node, so that the next statement finds one.
+    pub fn keep_catalog_lease(&self) {
+        if self.is_oracle_on_peer() {
+            self.oracle.keep_lease();
         }
+    }
+
+    /// Ends the catalog leases of all cells, including those that are on their way.
+    pub fn revoke_catalog_lease(&self) {
+        self.common.revocations.add(1);
     }
 
     pub fn deadline(&self) -> Mono {

@@ -80,7 +80,7 @@ fn combined(low: Answer, high: Answer) -> Answer {
             ShardResponse::Users([low, high].concat())
         }
         // The result is `Done` only if both answers are.
-        (ShardResponse::Commit(CommitOutcome::Done(_)), high) => high,
+        (ShardResponse::Done | ShardResponse::Commit(CommitOutcome::Done(_)), high) => high,
         (low, _) => low,
     })
 }

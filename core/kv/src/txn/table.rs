@@ -10,7 +10,6 @@
 //! * A table lock can be lost: with the leader of the system shard, or at a node that restarts or does not answer. So the commit
 //!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -176,8 +175,8 @@ impl Transaction {
     ///
     /// As [`Self::renew_timestamp`].
     pub async fn follow_catalog(&self) -> Result<(), TxnError> {
-        let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
-        if now.catalog_version == self.catalog_version() {
+        let newest = self.source.oracle.catalog_version(self.source.deadline()).await?;
+        if newest == self.catalog_version() {
             self.state.borrow_mut().locked_tables.unused.clear();
             Ok(())
         } else {
@@ -518,7 +517,7 @@ impl Transaction {
         if older.is_empty() { Ok(()) } else { Err(TxnError::LockTimeout) }
     }
 
-    /// Returns the holders of a table on all nodes that conflict with a mode. It waits only at the first node that has one.
+    /// Returns the holders of a table on all nodes that conflict with a mode. Each node waits for its own ones.
     async fn users_of(
         &self,
         table: TableId,
@@ -526,27 +525,14 @@ impl Transaction {
         is_closing: bool,
         wait: Wait,
     ) -> Vec<TxnId> {
-        let slice_ms = Cell::new(Wait::slice_ms(wait.duration()));
-        let txn = self.id;
+        let slice_ms = Wait::slice_ms(wait.duration());
+        let close = CloseBody { table, mode, is_closing, txn: self.id, slice_ms };
         let mut all = Vec::new();
-        let close = || {
-            RequestBody::CloseTable(CloseBody {
-                table,
-                mode,
-                is_closing,
-                txn,
-                slice_ms: slice_ms.get(),
-            })
-        };
-        let collect = |response| {
+        for response in self.source.router.ask_nodes(RequestBody::CloseTable(close)).await {
             if let ShardResponse::Users(users) = response {
                 all.extend(users);
             }
-            if !all.is_empty() {
-                slice_ms.set(0);
-            }
-        };
-        self.source.router.ask_nodes(close, collect).await;
+        }
         all
     }
 
@@ -569,6 +555,7 @@ impl Transaction {
         let at = self.timestamp().await?;
         let mut versions = BTreeMap::new();
         let mut requests = Vec::new();
+        let mut has_prepared = false;
         for (number, index_ref) in all.iter().enumerate() {
             let fence = FenceBody {
                 table: index_ref.table,
@@ -582,11 +569,12 @@ impl Transaction {
                 requests.push(self.source.ask(shard, RequestBody::PlaceFence(fence)));
             }
             if knob::fences_at_once() <= requests.len() || number + 1 == all.len() {
-                try_join_all(std::mem::take(&mut requests)).await?;
+                let answers = try_join_all(std::mem::take(&mut requests)).await?;
+                has_prepared |= answers.iter().any(|answer| *answer != ShardResponse::Done);
             }
         }
         // A node that the table's lock has not reached may have prepared a transaction since.
-        for index_ref in all {
+        for index_ref in all.iter().filter(|_| has_prepared) {
             self.await_prepared(index_ref.table, self.lock_wait.get()).await?;
         }
         self.state.borrow_mut().pass_fences(&versions);

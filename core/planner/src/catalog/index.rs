@@ -154,6 +154,11 @@ impl PartialEq for BoundIndexCell {
 impl Eq for BoundIndexCell {}
 
 impl IndexOptions {
+    /// Whether a new entry is checked against no other one, except for an equal key.
+    pub fn is_ordinary(&self) -> bool {
+        self.method.is_none() && self.operators.is_empty() && self.deferred.is_none()
+    }
+
     /// Whether the constraint is checked after the statement. Its entries are stored as those of an index that is not unique.
     pub fn is_checked_later(&self) -> bool {
         self.deferred.is_some() || !self.operators.is_empty()

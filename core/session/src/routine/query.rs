@@ -15,6 +15,7 @@ use shardforge_sql::context::objects::KeptMemory;
 use shardforge_sql::context::routines::TransactionRequest;
 
 use super::utility::{create_table_as, has_own_query};
+use crate::read_ahead::read_first_row;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned;
 use shardforge_execute::planned::{PlanFacts, Planned};
@@ -343,12 +344,13 @@ impl CallFrame {
                 // Plan the statement. Start again after taking a new snapshot, or after waiting for a schema change.
                 let facts = PlanFacts::of(&context).await?;
                 let planned = plan(&facts);
-                // An error may be about a table that is newer than the lease of the catalog.
+                // An error may be about a table that is newer than the snapshot.
                 let needs_snapshot = planned
                     .as_ref()
                     .map_or(true, |planned| !planned.tables.is_empty() || planned.reads_indirectly);
                 if needs_snapshot && std::mem::take(&mut is_stale) {
-                    Box::pin(open.begin_statement(&context.services)).await?;
+                    let planned = planned.as_deref().ok().filter(|_| is_plan);
+                    Box::pin(begin_snapshot(planned, &context)).await?;
                     has_new_snapshot = true;
                     continue;
                 }
@@ -387,6 +389,7 @@ impl CallFrame {
                 let mut memory = KeptMemory::new(&context.facts.objects);
                 memory.add(mark.size_bytes())?;
                 let result = rows(&planned, &context, keep).await;
+                open.txn.end_read_ahead();
                 self.context.absorb(&context)?;
                 match result {
                     Err(error)
@@ -404,6 +407,14 @@ impl CallFrame {
             Err(changed_too_often())
         })
     }
+}
+
+/// Gives a statement a new snapshot. A timestamp from another node arrives together with the first row of the plan.
+async fn begin_snapshot(planned: Option<&Planned>, context: &ExecContext) -> Result<(), SqlError> {
+    if let Some(planned) = planned.filter(|_| context.services.source.is_oracle_on_peer()) {
+        read_first_row(planned, &context.parameters, context.plan_role(), &context.open).await?;
+    }
+    context.open.begin_statement(&context.services).await
 }
 
 /// Fails with 42P02 if a plan has a parameter without a value.

@@ -128,13 +128,8 @@ impl ExecContext {
     }
 
     /// Call this before a statement changes the catalog. The commit then checks the privileges again.
-    pub fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
-        self.open.note_definition(
-            catalog,
-            self.facts.database.oid,
-            self.facts.user.oid,
-            may_restrict,
-        );
+    pub fn note_definition(&self, catalog: &Rc<Catalog>) {
+        self.open.note_definition(catalog, self.facts.database.oid, self.facts.user.oid);
     }
 
     /// The role whose privileges and policies apply to the plan of the statement.

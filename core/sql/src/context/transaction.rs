@@ -468,17 +468,11 @@ impl OpenTransaction {
         }
 
         // Check the privileges for changes of the catalog again, because the role may have lost them meanwhile.
-        let mut ends_leases = false;
-        if self.changed_catalog.get() {
-            match Box::pin(self.confirm_authority(services)).await {
-                Ok(may_restrict) => {
-                    ends_leases = may_restrict || services.source.has_only_local_leases()
-                }
-                Err(error) => {
-                    Box::pin(self.abort(services)).await;
-                    return Err(error);
-                }
-            }
+        if self.changed_catalog.get()
+            && let Err(error) = Box::pin(self.confirm_authority(services)).await
+        {
+            Box::pin(self.abort(services)).await;
+            return Err(error);
         }
 
         // Commit. A transaction that has not begun has nothing to write.
@@ -498,11 +492,6 @@ impl OpenTransaction {
         }
         if !matches!(result, Ok(()) | Err(TxnError::Unknown)) {
             self.publish_fenced(services).await;
-        }
-
-        // Wait until no node uses the older catalog, so that a revoked privilege is gone when COMMIT returns.
-        if ends_leases && result.is_ok() {
-            Box::pin(services.source.await_catalog_leases()).await;
         }
         match result {
             Err(TxnError::Duplicate { tag, key }) => Err(self.duplicate(tag, &key)),

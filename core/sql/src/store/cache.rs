@@ -62,12 +62,15 @@ impl CatalogCache {
         Ok(catalog)
     }
 
-    /// Returns the current snapshot. Starts a transaction to find its version.
+    /// Returns the current snapshot. Without a lease for the cached one, it starts a transaction to find the version.
     ///
     /// # Errors
     ///
     /// Those of the reads.
     pub async fn refresh(&self, source: &Rc<TxnSource>) -> Result<Rc<Catalog>, TxnError> {
+        if let Some(catalog) = source.leased_catalog_version().and_then(|newest| self.at(newest)) {
+            return Ok(catalog);
+        }
         let isolation = Isolation::Serializable;
         let options = TxnOptions { isolation, read_only: true, autocommit: true, replays: 0 };
         let txn = source.begin(options);

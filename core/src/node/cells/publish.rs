@@ -76,7 +76,7 @@ pub(in crate::node) fn start_transactions(shared: &Rc<Shared>, map: ShardMap) ->
                        outbox: &Outbox| {
         let router = Router::new(node, calls, step.clone(), Rc::new(ShardCache::new(map)));
         let router = Rc::new(router);
-        let oracle = OracleClient::new(Rc::clone(&router));
+        let oracle = OracleClient::new(Rc::clone(&router), Arc::clone(&common));
         let source =
             TxnSource::new(node, incarnation, router, oracle, config, Rc::clone(cells), common);
         if let Some(inspector) = outbox.inspector.get() {

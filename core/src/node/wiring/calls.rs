@@ -216,6 +216,10 @@ fn dispatch(
         let source = shared.txns.borrow().clone().ok_or(missing)?;
         return Ok(Box::pin(async move { Ok(source.close_table(body).await) }));
     }
+    if let RequestBody::RevokeCatalogLease = request.body {
+        shared.txns.borrow().iter().for_each(|source| source.revoke_catalog_lease());
+        return Ok(Box::pin(async { Ok(ShardResponse::Done) }));
+    }
     let host = shared.host(request.shard).ok_or(missing)?;
     if let RequestBody::Stale(_) = request.body {
         return Ok(Box::pin(closing::serve(host, request)));

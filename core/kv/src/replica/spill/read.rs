@@ -126,6 +126,11 @@ impl Replica {
         table: TableId,
     ) -> Result<ShardResponse, ReplicaError> {
         self.confirm(self.enter().await?).await?;
+        Ok(ShardResponse::Users(self.applied_prepared_user(table).into_iter().collect()))
+    }
+
+    /// As [`Self::prepared_user`], in the entries that this replica has applied.
+    pub(in crate::replica) fn applied_prepared_user(&self, table: TableId) -> Option<TxnId> {
         let spills = self.ports.machine.spills();
         let found = spills.unfinished().find(|record| {
             record.guards.as_ref().is_some_and(|guards| {
@@ -136,8 +141,7 @@ impl Replica {
         let found = found.map(|record| record.txn);
         // The abort borrows the state of the machine too.
         drop(spills);
-        found.inspect(|user| self.abort_if_abandoned(*user));
-        Ok(ShardResponse::Users(found.into_iter().collect()))
+        found.inspect(|user| self.abort_if_abandoned(*user))
     }
 
     /// Waits until a spilled transaction ends or rolls back to a savepoint. Deadlock detection includes this wait.

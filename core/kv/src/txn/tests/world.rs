@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -82,6 +83,10 @@ impl ShardCalls for Calls {
         _: NodeId,
         request: Rc<ShardRequest>,
     ) -> LocalBoxFuture<'static, Result<ShardResponse, CallError>> {
+        if let RequestBody::RevokeCatalogLease = request.body {
+            self.source.borrow().upgrade().inspect(|source| source.revoke_catalog_lease());
+            return Box::pin(async { Ok(ShardResponse::Done) });
+        }
         if let RequestBody::CloseTable(body) = request.body {
             let source = self.source.borrow().upgrade();
             return Box::pin(async move {
@@ -145,6 +150,13 @@ impl OtherShards for Cluster {
         }
     }
 
+    fn revoke_lease_of(&self, node: NodeId) -> LocalBoxFuture<'static, bool> {
+        match &*self.0.borrow() {
+            Some(oracle) => oracle.revoke_lease_of(node),
+            None => Box::pin(async { false }),
+        }
+    }
+
     fn ask(
         &self,
         shard: ShardId,
@@ -176,7 +188,8 @@ impl World {
         let calls = Rc::new(calls);
         let cache = Rc::new(ShardCache::new(ShardMap::initial(data_shards, &[NODE])));
         let router = Rc::new(Router::new(NODE, calls.clone(), sim.clock(), cache));
-        let oracle = OracleClient::new(Rc::clone(&router));
+        let common = Arc::default();
+        let oracle = OracleClient::new(Rc::clone(&router), Arc::clone(&common));
         let cluster = Rc::new(Cluster(RefCell::new(Some(Rc::clone(&oracle)))));
         let mut hosts = Vec::new();
         for number in 0..=data_shards {
@@ -199,8 +212,7 @@ impl World {
         }
         let config = TxnConfig::default();
         let cells = CellLinks::new(Default::default(), 1, sim.clock());
-        let source =
-            TxnSource::new(NODE, Incarnation(1), router, oracle, config, cells, Default::default());
+        let source = TxnSource::new(NODE, Incarnation(1), router, oracle, config, cells, common);
         *calls.source.borrow_mut() = Rc::downgrade(&source);
         Self { sim, hosts, source, calls }
     }

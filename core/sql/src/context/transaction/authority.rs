@@ -41,8 +41,6 @@ struct UsedAuthority {
     roles: BTreeSet<u32>,
     /// The role, the operation and the object.
     operations: BTreeSet<(u32, Operation, u32)>,
-    /// A change may take access away from others.
-    restricts: bool,
 }
 
 impl HeldAuthority {
@@ -201,22 +199,15 @@ impl OpenTransaction {
         self.authority.is_earlier.get()
     }
 
-    /// Records that a role begins to change the catalog. `restricts` means that others may lose access.
-    pub fn note_definition(
-        &self,
-        catalog: &Rc<Catalog>,
-        database: u32,
-        role: u32,
-        restricts: bool,
-    ) {
+    /// Records that a role begins to change the catalog.
+    pub fn note_definition(&self, catalog: &Rc<Catalog>, database: u32, role: u32) {
         let mut used = self.authority.used.borrow_mut();
         let used = used.get_or_insert_with(|| {
             let (roles, operations) = Default::default();
             let first = Rc::clone(catalog);
-            Box::new(UsedAuthority { first, database, roles, operations, restricts })
+            Box::new(UsedAuthority { first, database, roles, operations })
         });
         used.roles.insert(role);
-        used.restricts |= restricts;
     }
 
     /// Records a permitted operation, if the transaction has begun to change the catalog.
@@ -242,11 +233,10 @@ impl OpenTransaction {
         Ok(())
     }
 
-    /// Fails with 42501 if a role has lost a privilege with which it has changed the catalog. Otherwise returns whether the
-    /// changes may take access away from others.
-    pub(super) async fn confirm_authority(&self, services: &Services) -> Result<bool, SqlError> {
+    /// Fails with 42501 if a role has lost a privilege with which it has changed the catalog.
+    pub(super) async fn confirm_authority(&self, services: &Services) -> Result<(), SqlError> {
         self.check_cluster_version(services).await?;
-        let Some(used) = self.authority.used.take() else { return Ok(false) };
+        let Some(used) = self.authority.used.take() else { return Ok(()) };
         let first = used.first.present();
         let database = used.database;
         if used
@@ -257,7 +247,7 @@ impl OpenTransaction {
             self.confirm_quota(services).await?;
         }
         let Some(now) = newer_catalog(first.version(), services).await? else {
-            return Ok(used.restricts);
+            return Ok(());
         };
         let both = |role| [first, &*now].map(|catalog| Authority { catalog, database, role });
         let is_revoked = |&(role, operation, oid): &(u32, Operation, u32)| {
@@ -271,7 +261,7 @@ impl OpenTransaction {
                 "permission denied to commit: the role has lost privileges during the transaction";
             return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
         }
-        Ok(used.restricts)
+        Ok(())
     }
 }
 

@@ -197,7 +197,6 @@ impl OpenTransaction {
     /// 40001 if the transaction must move to a later timestamp, at which earlier reads are not valid.
     pub async fn see_newest_catalog(&self, services: &Services) -> Result<(), SqlError> {
         if self.keeps_snapshot() {
-            // The lease of the catalog's version may be older than the schema change.
             self.set_present(services.catalog.refresh(&services.source).await?).await?;
         } else if !self.is_earlier() {
             self.txn.follow_catalog().await?;

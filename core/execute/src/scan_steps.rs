@@ -232,18 +232,19 @@ pub(crate) async fn steps_of(
             }))]
             .into())
         }
-        Access::AnyOf { index, prefix, array } => {
+        Access::AnyOf { index, prefix, array, suffix } => {
             let mut key_steps = KeySteps::new(table, *index);
             let mut values = run.values(prefix, &[]).await?;
             let ty = key_steps
                 .index
                 .key_type(&table.descriptor, key_steps.index.columns[prefix.len()].column);
             let Datum::Array(array) = run.value(array).await? else { return Ok(key_steps.steps) };
+            values.push(Datum::Null);
+            values.extend(run.values(suffix, &[]).await?);
             for value in array.items.iter().filter_map(|item| key_value(item, ty)) {
                 run.context.tick(2).await;
-                values.push(value);
+                values[prefix.len()] = value;
                 key_steps.push(&values);
-                values.pop();
             }
             Ok(key_steps.steps)
         }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::lower::Lowering;
 use super::restriction::{KeyTypes, Restriction, RestrictionKind, column_of, restrictions};
 use super::{conjuncts, keyset};
-use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::catalog::index::FIRST_EXPRESSION;
 use crate::plan::{Access, KeyRange, RangeBound};
 use shardforge_base::budget;
@@ -237,7 +237,7 @@ impl<'a> IndexConditions<'a> {
         AccessPath { access: Access::Range(Box::new(range)), ..path }
     }
 
-    /// Returns the access for a complete unique key, or for a list of values after a prefix.
+    /// Returns the access for a complete unique key, or for a list of values of the column after a prefix.
     /// Updates the score and the conditions of `path`. Returns `None` if neither case applies.
     fn keys(&self, all: &[Restriction], prefix: &[Expr], path: &mut AccessPath) -> Option<Access> {
         let index = self.at;
@@ -248,32 +248,42 @@ impl<'a> IndexConditions<'a> {
                 Access::Points { index, keys: vec![prefix.to_vec()] }
             });
         };
-        let whole = *unique && prefix.len() + 1 == columns.len();
+
+        // Equalities of the following columns narrow each listed key, and may contain the shard key.
+        let equality =
+            |key: &IndexColumn| fixed(all, key.column).and_then(|(by, value)| Some((by, value?)));
+        let later = Vec::from_iter(columns[prefix.len() + 1..].iter().map_while(equality));
+        let suffix = Vec::from_iter(later.iter().map(|(_, value)| Expr::clone(value)));
+        let whole = *unique && prefix.len() + 1 + later.len() == columns.len();
         let keys = |list: &[Expr]| {
-            list.iter().map(|last| prefix.iter().chain([last]).cloned().collect()).collect()
+            let key = |listed| [prefix, std::slice::from_ref(listed), &suffix].concat();
+            list.iter().map(key).collect()
         };
-        all.iter().filter(|restriction| restriction.column == usize::from(next.column)).find_map(
-            |restriction| {
-                let access = match &restriction.kind {
-                    RestrictionKind::In(list) if whole => {
-                        Access::Points { index, keys: keys(list) }
-                    }
-                    RestrictionKind::In(list) if list.len() <= SPANS_MAX => {
-                        Access::Prefixes { index, prefixes: keys(list) }
-                    }
-                    RestrictionKind::Any(array) => {
-                        Access::AnyOf { index, prefix: prefix.to_vec(), array: array.clone() }
-                    }
-                    _ => return None,
-                };
-                path.take(
-                    restriction.conjunct,
-                    true,
-                    if whole { 50 * EQUAL_SCORE } else { EQUAL_SCORE / 2 },
-                );
-                Some(access)
-            },
-        )
+        let mut of_next =
+            all.iter().filter(|restriction| restriction.column == usize::from(next.column));
+        let (restriction, access) = of_next.find_map(|restriction| {
+            let access = match &restriction.kind {
+                RestrictionKind::In(list) if whole => Access::Points { index, keys: keys(list) },
+                RestrictionKind::In(list) if list.len() <= SPANS_MAX => {
+                    Access::Prefixes { index, prefixes: keys(list) }
+                }
+                RestrictionKind::Any(array) => Access::AnyOf {
+                    index,
+                    prefix: prefix.to_vec(),
+                    array: array.clone(),
+                    suffix: suffix.clone(),
+                },
+                _ => return None,
+            };
+            Some((restriction, access))
+        })?;
+        path.take(
+            restriction.conjunct,
+            true,
+            if whole { 50 * EQUAL_SCORE } else { EQUAL_SCORE / 2 },
+        );
+        later.iter().for_each(|(by, _)| path.take(by.conjunct, true, END_SCORE));
+        Some(access)
     }
 }
 

@@ -50,6 +50,8 @@ pub enum Access {
         prefix: Vec<Expr>,
         /// The array. Its elements have the column's type, or both are integers.
         array: Expr,
+        /// Values of the following key columns, of the columns' types.
+        suffix: Vec<Expr>,
     },
     /// Reads rows whose index key begins with `prefix` and whose next key column is between the bounds.
     Range(Box<KeyRange>),
@@ -147,7 +149,9 @@ impl Access {
             Self::Points { keys, .. } | Self::Prefixes { prefixes: keys, .. } => {
                 keys.iter_mut().flatten().collect()
             }
-            Self::AnyOf { prefix, array, .. } => prefix.iter_mut().chain([array]).collect(),
+            Self::AnyOf { prefix, array, suffix, .. } => {
+                prefix.iter_mut().chain([array]).chain(suffix).collect()
+            }
             Self::Range(range) => {
                 let bounds = range.low.iter_mut().chain(&mut range.high);
                 let values =

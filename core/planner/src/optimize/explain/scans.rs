@@ -160,9 +160,10 @@ fn conditions(table: &TableDescriptor, access: &Access) -> Vec<String> {
                 keys.iter().map(listed).collect::<Vec<_>>().join("; ")
             )]
         }
-        Access::AnyOf { prefix, array, .. } => [
+        Access::AnyOf { prefix, array, suffix, .. } => [
             equalities(prefix, &columns, &[]),
             vec![format!("({} = ANY ({}))", columns[prefix.len()], show(array, &[]))],
+            equalities(suffix, &columns[prefix.len() + 1..], &[]),
         ]
         .concat(),
         Access::Range(range) => range_conditions(range, &columns[usize::from(range.skips)..]),

@@ -1,5 +1,6 @@
 //! Counts the runs, rows, time and requests of operators for EXPLAIN ANALYZE.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use crate::columnar::pipeline::{BatchSource, Pipeline};
 use crate::operator::{BoxOperator, Operator};
 use crate::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
+use shardforge_base::id::NodeId;
 use shardforge_base::time::Mono;
 use shardforge_base::work;
 use shardforge_kv::txn::types::CountedReads;
@@ -48,9 +50,9 @@ pub(crate) struct RunMeter {
     has_rows: bool,
 }
 
-/// The time and the requests of one call.
+/// The time and the requests of one call, and the nodes that have served it.
 #[derive(Default)]
-pub(crate) struct CallCost(Duration, CountedReads);
+pub(crate) struct CallCost(Duration, CountedReads, BTreeSet<NodeId>);
 
 /// Measures one call. Its requests also count for the calls around it.
 pub(crate) struct Stopwatch<'a> {
@@ -71,7 +73,9 @@ impl<'a> Stopwatch<'a> {
     pub(crate) async fn stop(watch: Option<Self>) -> CallCost {
         let Some(Self { context, began, .. }) = &watch else { return CallCost::default() };
         let time = fresh_time(context).await.since(*began);
-        CallCost(time, context.open.txn.counted_reads.borrow().clone().unwrap_or_default())
+        let reads = context.open.txn.counted_reads.borrow().clone().unwrap_or_default();
+        let nodes = context.services.source.nodes_of(&reads);
+        CallCost(time, reads, nodes)
     }
 }
 
@@ -95,12 +99,13 @@ impl RunMeter {
     }
 
     /// Adds one call, which has returned so many rows.
-    pub(crate) fn add(&mut self, CallCost(time, reads): &CallCost, rows: usize) {
+    pub(crate) fn add(&mut self, CallCost(time, reads, nodes): &CallCost, rows: usize) {
         self.actual.loops.set(self.actual.loops.get() + std::mem::take(&mut self.loops));
         if let Some(mut costs) = self.actual.costs.as_ref().map(|costs| costs.borrow_mut()) {
             costs.total += *time;
             costs.startup += *time * u32::from(!self.has_rows);
             costs.shards.extend(reads.keys());
+            costs.nodes.extend(nodes);
             costs.cache_reads += reads.values().map(|counts| counts[0]).sum::<u64>();
             costs.round_trips += reads.values().map(|counts| counts[1]).sum::<u64>();
         }

@@ -12,7 +12,7 @@ use super::{
     PlanRoot, TableScan, UpdatePlan,
 };
 use shardforge_base::budget;
-use shardforge_base::id::ShardId;
+use shardforge_base::id::{NodeId, ShardId};
 
 /// What an operator has done.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +34,8 @@ pub struct ActualCosts {
     pub total: Duration,
     /// The shards that it has read.
     pub shards: BTreeSet<ShardId>,
+    /// The nodes that have served these reads. Empty if the cluster has one node.
+    pub nodes: BTreeSet<NodeId>,
     /// The requests to them. A read from this node's cache is none.
     pub round_trips: u64,
     /// The reads from that cache.

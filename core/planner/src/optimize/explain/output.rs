@@ -121,6 +121,13 @@ impl ExplainNode {
             .then(|| (costs.shards.len(), costs.round_trips))
     }
 
+    /// Returns the names of the nodes that have served its reads, if the cluster has several.
+    fn nodes(&self) -> Option<Vec<String>> {
+        let costs = self.actual.as_ref()?.costs.as_ref()?.borrow();
+        (self.parts.timing && !costs.nodes.is_empty())
+            .then(|| costs.nodes.iter().map(ToString::to_string).collect())
+    }
+
     fn text(&self) -> String {
         let mut groups = self.numbers();
         let is_unused = self.actual.as_ref().is_some_and(|actual| actual.loops.get() == 0);
@@ -150,6 +157,7 @@ impl ExplainNode {
                 ("Round Trips", PlanMember::Plain(trips.to_string())),
             ]
         }));
+        all.extend(self.nodes().map(|nodes| ("Nodes", PlanMember::Keys(nodes))));
         all.extend(
             (!self.output.is_empty()).then(|| ("Output", PlanMember::Keys(self.output.clone()))),
         );
@@ -222,7 +230,12 @@ impl Explanation {
                         out.push(format!("{pad}Buffers: shared hit={hit} read={read}"));
                     }
                     out.extend(node.requests().map(|(shards, trips)| {
-                        format!("{pad}Shards: {shards}  Round Trips: {trips}")
+                        let nodes =
+                            node.nodes().map(|nodes| format!("  Nodes: {}", nodes.join(", ")));
+                        format!(
+                            "{pad}Shards: {shards}  Round Trips: {trips}{}",
+                            nodes.unwrap_or_default()
+                        )
                     }));
                 }
                 ExplainLine::Detail(text) | ExplainLine::Heading(text) => out.push(pad + text),

@@ -10,9 +10,9 @@ use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{
-    CallEvent, CancelRemoval, Finalize, GetStatus, Init, InitProgress, Initialised, MergeShards,
-    OperatorEvent, OperatorRequest, RemovalProgress, RemoveNode, ReserveNumber, RestoreSuperuser,
-    SetFactor, SetHome, SplitShard,
+    CallEvent, CancelRemoval, Finalize, GetStatus, Init, InitProgress, Initialised, LeadShard,
+    MergeShards, OperatorEvent, OperatorRequest, RemovalProgress, RemoveNode, ReserveNumber,
+    RestoreSuperuser, SetFactor, SetHome, SplitShard,
 };
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
@@ -81,6 +81,9 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
             let border = border.map(u32::from);
             command(Command::SplitShard(wire::SplitShard { shard_id: shard.0, border }))
         }
+        OperatorRequest::LeadShard(LeadShard { shard, machine }) => {
+            command(Command::LeadShard(wire::LeadShard { shard_id: shard.0, node_id: *machine }))
+        }
         OperatorRequest::MergeShards(MergeShards([first, second])) => {
             let first_shard_id = first.0;
             let second_shard_id = second.0;
@@ -135,6 +138,9 @@ pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
         .into(),
         Command::MergeShards(merge) => {
             MergeShards([merge.first_shard_id, merge.second_shard_id].map(ShardId)).into()
+        }
+        Command::LeadShard(lead) => {
+            LeadShard { shard: ShardId(lead.shard_id), machine: lead.node_id }.into()
         }
         // The core names the range of factors.
         Command::SetReplicationFactor(request) => {
@@ -195,9 +201,9 @@ pub fn event_to_wire(call: &Call, event: OperatorEvent) -> Result<Event, SqlErro
         OperatorEvent::Finalize(Answer(answer)) => {
             Event::Command(AdminCommandResponse { cluster_version: answer?.0.into(), ..none() })
         }
-        OperatorEvent::SetFactor(Answer(answer)) | OperatorEvent::SetHome(Answer(answer)) => {
-            answer.map(|()| Event::Command(none()))?
-        }
+        OperatorEvent::SetFactor(Answer(answer))
+        | OperatorEvent::SetHome(Answer(answer))
+        | OperatorEvent::LeadShard(Answer(answer)) => answer.map(|()| Event::Command(none()))?,
         OperatorEvent::SplitShard(Answer(answer)) => {
             let Split { parent, children } = answer?;
             resized(children.map(|(id, _)| id.0).into(), parent, children)
@@ -268,6 +274,7 @@ pub fn event_from_wire(request: &OperatorRequest, event: Event) -> Result<Operat
         }
         (Of::SetFactor(_), Event::Command(_)) => To::SetFactor(Answer(Ok(()))),
         (Of::SetHome(_), Event::Command(_)) => To::SetHome(Answer(Ok(()))),
+        (Of::LeadShard(_), Event::Command(_)) => To::LeadShard(Answer(Ok(()))),
         (Of::SplitShard(_), Event::Command(response)) => {
             let split =
                 Split { parent: ShardId(response.whole_shard), children: parts(&response)? };

@@ -10,9 +10,9 @@ use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::CallEvent::{Answer, Progress};
 use shardforge_core::node::admin::{
     CallEvent, CancelRemoval, ClusterStatus, Drain, Finalize, GetStatus, Init, InitProgress,
-    Initialised, MergeShards, NodeStatus, OperatorCall, OperatorRequest, RemovalProgress,
-    RemoveNode, ReplicaStatus, ReserveNumber, Resizing, SetFactor, SetHome, ShardStatus,
-    SplitShard,
+    Initialised, LeadShard, MergeShards, NodeStatus, OperatorCall, OperatorRequest,
+    RemovalProgress, RemoveNode, ReplicaStatus, ReserveNumber, Resizing, SetFactor, SetHome,
+    ShardStatus, SplitShard,
 };
 use shardforge_core::raft::TransferStatus;
 use shardforge_core::shard::merge::Merge;
@@ -130,6 +130,7 @@ fn each_call_and_event_survives_its_message() {
         Answer(Ok(())),
     );
     survives(SetHome(None), Answer(Ok(())));
+    survives(LeadShard { shard: ShardId(2), machine: 3 }, Answer(Ok(())));
     survives(ReserveNumber, Answer(Ok(4)));
     let split = Split { parent: ShardId(1), children: PARTS };
     survives(SplitShard { shard: ShardId(1), border: Some(100) }, Answer(Ok(split)));

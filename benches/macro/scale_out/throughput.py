@@ -3,7 +3,7 @@
 
     SHARDFORGE_BIN=… benches/macro/scale_out/throughput.py [--clusters 3x12,6x12] [--loads read,update,web,tpcc] [--quota 0.2] [--secs 6] [--min 1.6]
 
-A cluster is NODESxSHARDS. `6x1` has the default of one shard. `:spread` forces elections until the leaders are level, and
+A cluster is NODESxSHARDS. `6x1` has the default of one shard. `:spread` levels the leaders by commands, and
 `:home` connects all clients to the leader of s0. Otherwise the clients connect evenly, and the server places the leaders.
 
 The last line is the throughput of the last cluster to that of the first one, as the geometric mean of the loads.
@@ -102,23 +102,36 @@ class Cluster(contextlib.ExitStack):
         (self.folder / "new.toml").write_text(f"sql.cells = 1\nsql.auto_analyze = false\nsharding.initial_shard_count = {self.shards}\n{more}\n")
         (self.folder / "new.toml").rename(self.folder / "node.toml")
 
+    def start_node(self, node, role):
+        files = ["--data", self.folder / f"n{node}", "--config", self.folder / "node.toml"]
+        ports = ["--sql-addr", f"127.0.0.1:{self.port + node}", "--http-addr", "off", "--api-addr", "off"]
+        with open(self.folder / f"n{node}.log", "w") as log:
+            self.nodes[node] = self.spawn(node, os.environ["SHARDFORGE_BIN"], "start", "--insecure", *role, *files, *ports, stdout=log, stderr=log)
+        # The reserve for a full disk would take 256 MiB of each node.
+        until(lambda: "system/reserve holds" in pathlib.Path(log.name).read_text(), f"the start of node {node}", 60)
+        os.truncate(self.folder / f"n{node}/system/reserve", 0)
+
+    def peer(self, node):
+        return f"127.0.0.1:{self.peer_port(node)}"
+
+    def operate(self, *command):
+        """Runs a command of an operator at the first node. Returns whether it has succeeded."""
+        quiet = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
+        return self.spawn(1, os.environ["SHARDFORGE_BIN"], *command, "--peer-addr", self.peer(1), **quiet).wait() == 0
+
     def start(self, shards):
-        program, peers, self.shards = os.environ["SHARDFORGE_BIN"], [f"127.0.0.1:{self.peer_port(node)}" for node in self.numbers], shards
+        peers, self.shards = ",".join(map(self.peer, self.numbers)), shards
         self.configure()
-        for node, peer in zip(self.numbers, peers):
-            role = ["--node-id", node, "--peer-addr", peer, "--join", ",".join(peers)] if peers[1:] else ["--single-node"]
-            files = ["--data", self.folder / f"n{node}", "--config", self.folder / "node.toml"]
-            ports = ["--sql-addr", f"127.0.0.1:{self.port + node}", "--http-addr", "off", "--api-addr", "off"]
-            with open(self.folder / f"n{node}.log", "w") as log:
-                self.nodes[node] = self.spawn(node, program, "start", "--insecure", *role, *files, *ports, stdout=log, stderr=log)
-            # The reserve for a full disk would take 256 MiB of each node.
-            reserve = self.folder / f"n{node}/system/reserve"
-            until(lambda: "system/reserve holds" in pathlib.Path(log.name).read_text(), f"the start of node {node}", 60)
-            os.truncate(reserve, 0)
-        if peers[1:]:
-            quiet = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
-            until(lambda: self.spawn(1, program, "init", "--peer-addr", peers[0], **quiet).wait() == 0, "init", 60)
+        for node in self.numbers:
+            self.start_node(node, ["--node-id", node, "--peer-addr", self.peer(node), "--join", peers] if self.numbers[1:] else ["--single-node"])
+        if self.numbers[1:]:
+            until(lambda: self.operate("init"), "init", 60)
         self.settle()
+
+    def add_node(self):
+        node = len(self.numbers) + 1
+        self.start_node(node, ["--node-id", node, "--peer-addr", self.peer(node), "--join", self.peer(1)])
+        self.numbers = range(1, node + 1)
 
     def settle(self):
         """Waits until each node answers, and neither replicas nor leaders have moved for five seconds."""
@@ -151,19 +164,16 @@ class Cluster(contextlib.ExitStack):
         until(lambda: all(self.sql("show sharding.leaders_follow_clients", node) in ("off", "false") for node in self.numbers), "the setting")
 
     def spread(self):
-        """No command moves a leader. So this pauses the node with most shards until others have taken its excess."""
+        """Gives each shard to the voter that has got the fewest so far."""
         self.pin()
-        fair = -(-self.shards // len(self.numbers))
-        for _ in range(25):
-            node, count = self.led().most_common(1)[0]
-            if count <= fair:
-                break
-            self.nodes[node].send_signal(signal.SIGSTOP)
-            end = time.monotonic() + 6
-            while (fair + count) // 2 < self.led()[node] and time.monotonic() < end:
-                time.sleep(0.005)
-            self.nodes[node].send_signal(signal.SIGCONT)
-            time.sleep(1)
+        voters, led = collections.defaultdict(list), collections.Counter()
+        for row in self.sql("select shard, node from shardforge_replicas where role = 'voter' and 0 < shard").split():
+            shard, node = row.split("|")
+            voters[shard].append(node)
+        for shard, nodes in voters.items():
+            node = min(nodes, key=led.__getitem__)
+            led[node] += 1
+            until(lambda: self.operate("shard", "lead", shard, node), f"{node} leads s{shard}")
         self.settle()
 
     def limit(self, cores):

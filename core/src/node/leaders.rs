@@ -11,7 +11,7 @@ use std::rc::Rc;
 use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::message::PeerMessage;
-use super::moves::is_fit;
+use super::moves::{self, is_fit};
 use super::shared::Shared;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
@@ -34,6 +34,8 @@ pub(super) struct Leaders {
     pub(super) load_percent: Cell<u8>,
     /// The start of the overload, or the time at which it was last relieved.
     overloaded_since: Cell<Option<Mono>>,
+    /// The shard that has overloaded this node and could not be given away, until `oversize` takes it.
+    pub(super) too_busy: Cell<Option<ShardId>>,
 }
 
 /// Records the leaders in the report of a node, for shards without a replica here.
@@ -78,23 +80,41 @@ pub(super) fn check(shared: &Rc<Shared>) {
     let nodes = node_loads(shared);
     let shards = led_shards(shared, is_overloaded && !is_away);
     let balance = Balance::new(shared.me(), &nodes, &shards);
+    let too_busy = balance.too_busy().filter(|_| !is_away);
     let to_home = |led: &LedShard| {
         let to = centre.filter(|centre| led.successors.contains(centre));
         Some((led.shard, to.or(led.successors.first().copied())?))
     };
-    let (moves, reason) = match centre {
+    let (moves, reason): (Vec<_>, _) = match centre {
         _ if is_away => (shards.iter().filter_map(to_home).collect(), "it is in the home region"),
         Some(centre) if !is_overloaded => {
             (balance.gathered(centre), "it begins more transactions, or leads s0")
         }
         _ => (balance.spread(), "this node is overloaded"),
     };
-    for (shard, to) in moves {
-        let Some(host) = shared.host(shard) else { continue };
-        shared.log(LogLevel::Info, format!("{to} should lead {shard}: {reason}"));
-        let shared = Rc::clone(shared);
-        shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
+    if is_overloaded {
+        shared.leaders.too_busy.set(too_busy.filter(|_| moves.is_empty()));
     }
+    for (shard, to) in moves {
+        if let Some(host) = shared.host(shard) {
+            begin_hand_over(shared, host, to, reason);
+        }
+    }
+}
+
+/// Hands a shard to another node for an operator, if this node leads it and the other one can.
+pub(super) fn give(shared: &Rc<Shared>, shard: ShardId, to: NodeId) {
+    let is_possible =
+        |host: &Rc<ShardHost>| host.replica.is_serving() && can_lead(shared, host, to);
+    if let Some(host) = shared.host(shard).filter(is_possible) {
+        begin_hand_over(shared, host, to, "an operator wants it");
+    }
+}
+
+fn begin_hand_over(shared: &Rc<Shared>, host: Rc<ShardHost>, to: NodeId, reason: &str) {
+    shared.log(LogLevel::Info, format!("{to} should lead {}: {reason}", host.shard));
+    let shared = Rc::clone(shared);
+    shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
 }
 
 /// Ends the window of the rates if it is over. `begun` is the number of all transactions of this node.
@@ -134,6 +154,14 @@ fn has_lasting_overload(shared: &Shared) -> bool {
     let has_lasted = knob::leader_spread_after() <= now.since(since);
     leaders.overloaded_since.set((is_overloaded && !has_lasted).then_some(since));
     has_lasted
+}
+
+/// Returns the load that each shard causes on all nodes together, in percent of one node. It divides their load by the requests.
+pub(super) fn shard_loads(shared: &Shared) -> BTreeMap<ShardId, u64> {
+    let load: u64 = node_loads(shared).values().map(|load| load.percent).sum();
+    let rates = moves::reports(shared).requests_per_s;
+    let requests = rates.values().copied().map(u64::from).sum::<u64>().max(1);
+    rates.into_iter().map(|(shard, rate)| (shard, load * u64::from(rate) / requests)).collect()
 }
 
 fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {

@@ -213,6 +213,8 @@ pub enum PeerMessage {
     Relay(NodeId, RelayedFrame),
     /// A frame of this node and incarnation that the sender passes on.
     Relayed(NodeId, Incarnation, RelayedFrame),
+    /// An operator wants the leader of this shard to hand it to this node.
+    LeaderWanted(ShardId, NodeId),
 }
 
 impl PeerMessage {

@@ -36,7 +36,6 @@ const KEYS: &[Overridable] = &[
     ("replication.max_slot_lag_sec", Form::Whole(1, YEAR_SEC), |to, n| to.sql.slot_lag_max = Duration::from_secs(n)),
     ("replication.snapshot_rate", ANY_SIZE, |to, n| to.snapshot_bytes_per_s = n),
     ("sharding.leaders_follow_clients", Form::Flag, |to, n| to.placement.leaders_follow_clients = n == 1),
-    ("sharding.max_commits_per_sec", Form::Whole(0, MANY), |to, n| to.placement.shard_commits_max = n),
     ("sharding.max_shard_size", ANY_SIZE, |to, n| to.placement.shard_bytes_max = n),
     ("sharding.merge_after_sec", Form::Whole(0, MANY), |to, n| to.placement.merge_after = Duration::from_secs(n)),
     ("sql.auto_analyze", Form::Flag, |to, n| to.sql.analytic.analyzes = n == 1),

@@ -1,4 +1,4 @@
-//! Begins the split of a shard that has too many bytes or commits. Its leader chooses the border.
+//! Begins the split of a shard that has too many bytes, or overloads its leader. Its leader chooses the border.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,6 +18,10 @@ use shardforge_kv::shard::topology::{NodeState, Topology};
 
 /// The borders of a shard without one are searched again when it has grown by one part in so many.
 const GROWTH_SHARE: u64 = 4;
+/// Load splits no shard if the cluster has so many for each node. A query without a hash asks them all.
+const SHARDS_PER_NODE: usize = 4;
+/// A shard with more requests for each commit is busy with reads, whose hashes are not sampled.
+const REQUESTS_PER_COMMIT_MAX: u64 = 50;
 
 /// Runs until the node halts.
 pub(super) async fn watch(shared: Rc<Shared>) {
@@ -28,8 +32,8 @@ pub(super) async fn watch(shared: Rc<Shared>) {
         if round.is_multiple_of(knob::split_load_checks()) {
             let now = shared.step.now().mono;
             let window = now.since(std::mem::replace(&mut since, now));
-            for (shard, border) in busy_shards(&shared, &hosts, window) {
-                order(&shared, shard, border, "has many commits").await;
+            if let Some((shard, border)) = busy_shard(&shared, &hosts, window) {
+                order(&shared, shard, border, "overloads its leader").await;
             }
         }
         for host in hosts {
@@ -46,15 +50,34 @@ fn may_split(shared: &Shared, topology: &Topology) -> bool {
         && topology.data_shards().count() < shared.tuning.borrow().placement.shards_max
 }
 
-/// Returns the shards with too many commits, and their borders. A split only helps if other nodes can take a child.
-fn busy_shards(shared: &Shared, hosts: &[Rc<ShardHost>], window: Duration) -> Vec<(ShardId, u16)> {
+/// Returns the shard that overloads this node, and its border. Begins a new sample of the commits of all shards.
+fn busy_shard(
+    shared: &Shared,
+    hosts: &[Rc<ShardHost>],
+    window: Duration,
+) -> Option<(ShardId, u16)> {
+    let samples = Vec::from_iter(hosts.iter().map(|host| (host, host.replica.take_commits())));
+    let shard = shared.leaders.too_busy.take()?;
+    let (host, sample) = samples.iter().find(|(host, _)| host.shard == shard)?;
+
+    // A split only helps if a node without a replica can take a child.
     let topology = shared.topology();
-    let rate_max = shared.tuning.borrow().placement.shard_commits_max;
-    let has_room = topology.voter_count() < topology.in_state(NodeState::Active).count();
-    let commits_max = rate_max.saturating_mul(window.as_millis() as u64) / 1_000;
-    let samples = hosts.iter().map(|host| (host.shard, host.replica.take_commits()));
-    let busy = samples.filter(|(_, sample)| has_room && 0 < rate_max && commits_max < sample.count);
-    busy.filter_map(|(shard, sample)| Some((shard, sample.border()?))).collect()
+    let nodes = topology.in_state(NodeState::Active).count();
+    if nodes <= topology.voter_count() || SHARDS_PER_NODE * nodes <= topology.data_shards().count()
+    {
+        return None;
+    }
+    let requests = u64::from(host.requests_per_s.get()) * window.as_millis() as u64 / 1_000;
+    let border = match REQUESTS_PER_COMMIT_MAX * sample.count < requests {
+        true => middle(divisible_hashes(shared, &topology, shard).ok()?),
+        false => sample.border()?,
+    };
+    Some((shard, border))
+}
+
+/// Returns the lowest hash of the upper half.
+fn middle(hashes: HashRange) -> u16 {
+    hashes.first.midpoint(hashes.last).saturating_add(1)
 }
 
 /// Returns the border that halves the bytes of a shard, if this node leads it and it is too large.
@@ -112,7 +135,7 @@ pub(super) fn begin(
         };
     }
     let hashes = divisible_hashes(shared, topology, shard).map_err(refuse)?;
-    let border = border.unwrap_or(hashes.first.midpoint(hashes.last).saturating_add(1));
+    let border = border.unwrap_or(middle(hashes));
     let parts = hashes.divided(border).ok_or_else(|| {
         refuse(format!("it has the hashes {hashes}, and a second child cannot begin at {border}"))
     })?;

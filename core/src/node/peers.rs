@@ -233,6 +233,7 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
             shared.recovery.clocks.peers.record(from, wall, shared.step.now().mono)
         }
         PeerMessage::Quiet(terms) => quiet::receive(shared, from, &terms),
+        PeerMessage::LeaderWanted(shard, to) => leaders::give(shared, shard, to),
         PeerMessage::Closed(report) => closing::receive(shared, from, *report),
         PeerMessage::SessionsWanted { id } => send_sessions(shared, from, id),
         PeerMessage::SessionsKnown { id, mut sessions } => {

@@ -8,22 +8,23 @@ use super::admin::refused;
 use super::effect::LogLevel;
 use super::merge::HAS_SPILLS;
 use super::shared::Shared;
-use super::{moves, topology};
+use super::{leaders, moves, topology};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
+use shardforge_kv::shard::balance::OVERLOAD;
 use shardforge_kv::shard::merge::{MERGES_MAX, Merge, Merges};
 use shardforge_kv::shard::placement::NodeReports;
 use shardforge_kv::shard::topology::Topology;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// A child has at most one part in so many of the bytes and commits at which it would split again.
+/// A child has at most one part in so many of the bytes and of the load at which it would split again.
 const LIMIT_SHARE: u64 = 4;
 
-/// For each replica of this node: since when it has been small and calm and has not moved, and its commits at the last check.
-type Calm = BTreeMap<ShardId, (Mono, u64)>;
+/// For each replica of this node: since when it has been small and calm and has not moved.
+type Calm = BTreeMap<ShardId, Mono>;
 
 /// An attempt moves replicas, and placement moves them back if it fails. So each failure doubles the wait, up to so many times.
 const DOUBLINGS_MAX: u32 = 6;
@@ -70,16 +71,14 @@ fn bytes_max(shared: &Shared) -> u64 {
 
 fn measure(shared: &Shared, before: &Calm) -> Calm {
     let now = shared.step.now().mono;
-    let rate_max = shared.tuning.borrow().placement.shard_commits_max;
-    let commits_max = rate_max.saturating_mul(CHECK_EVERY.as_secs()) / (2 * LIMIT_SHARE);
+    let loads = leaders::shard_loads(shared);
     let topology = shared.topology();
     let measured = shared.all_hosts().into_iter().map(|host| {
-        let commits = host.machine.machine.commits();
-        let (since, earlier) = before.get(&host.shard).copied().unwrap_or((now, commits));
-        let is_busy = 0 < rate_max && commits_max < commits.saturating_sub(earlier);
+        let since = before.get(&host.shard).copied().unwrap_or(now);
+        let is_busy = loads.get(&host.shard).is_some_and(|load| OVERLOAD < 2 * LIMIT_SHARE * load);
         let is_small = host.bytes.get().is_some_and(|bytes| bytes <= bytes_max(shared));
         let moves = topology.shards.get(&host.shard).is_some_and(|record| record.moving.is_some());
-        (host.shard, (if is_small && !is_busy && !moves { since } else { now }, commits))
+        (host.shard, if is_small && !is_busy && !moves { since } else { now })
     });
     measured.collect()
 }
@@ -90,7 +89,7 @@ fn candidates(shared: &Shared, calm: &Calm, failures: &Failures) -> Option<[Shar
     let after = shared.tuning.borrow().placement.merge_after;
     let source = shared.txns.borrow().clone().filter(|_| !after.is_zero())?;
     let wait = after.saturating_mul(1 << failures.count);
-    let is_calm = |shard| calm.get(&shard).is_none_or(|(since, _)| wait <= now.since(*since));
+    let is_calm = |shard| calm.get(&shard).is_none_or(|since| wait <= now.since(*since));
     let map = source.router().cache().map();
     let topology = shared.topology();
     let reports = moves::reports(shared);

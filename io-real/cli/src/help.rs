@@ -50,6 +50,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("cluster unset-home", &["cluster unset-home"]),
     ("shard split", &["shard split 1", "shard split 1 --at 20000"]),
     ("shard merge", &["shard merge 2 3"]),
+    ("shard lead", &["shard lead 2 3"]),
     ("recover inventory", &["recover inventory --data d1 > n1.json"]),
     ("recover plan", &["recover plan --data d1 n1.json n2.json"]),
     ("recover apply", &["recover apply --data d1 n1.json n2.json"]),

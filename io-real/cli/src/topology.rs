@@ -7,7 +7,7 @@ use clap::Subcommand;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{CancelRemoval, Finalize, OperatorCall, RemoveNode, SetFactor};
-use shardforge_core::node::admin::{MergeShards, SetHome, SplitShard};
+use shardforge_core::node::admin::{LeadShard, MergeShards, SetHome, SplitShard};
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
 use shardforge_core::shard::topology::{Home, Survival};
@@ -178,6 +178,17 @@ pub(crate) enum ShardCommand {
         #[command(flatten)]
         target: Target,
     },
+    /// Make a node the leader of a shard, while clients work
+    Lead {
+        /// The shard, such as 2 or s2
+        #[arg(value_parser = shard_id)]
+        shard: ShardId,
+        /// One of its voters, such as 3 or n3
+        #[arg(value_parser = node_number)]
+        node: u32,
+        #[command(flatten)]
+        target: Target,
+    },
 }
 
 impl ShardCommand {
@@ -196,6 +207,12 @@ impl ShardCommand {
                     describe,
                 )
             }
+            Self::Lead { shard, node, target } => target.perform(
+                LeadShard { shard, machine: node },
+                CALL_TIMEOUT,
+                |never| match never {},
+                |()| format!("moved shard={shard} leader=n{node}"),
+            ),
             Self::Merge { shard, neighbour, target } => {
                 let describe = |merge: Merge| {
                     let [low, high] = merge.ids();

@@ -406,7 +406,6 @@ impl Reading<'_> {
             threshold_per_mille: (threshold * 1_000.0).round() as u64,
             leaders_follow_clients: self.value("sharding.leaders_follow_clients")?,
             shard_bytes_max: self.value("sharding.max_shard_size")?,
-            shard_commits_max: self.value("sharding.max_commits_per_sec")?,
             merge_after: self.seconds("sharding.merge_after_sec")?,
             ..Policy::default()
         })

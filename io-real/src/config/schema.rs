@@ -126,7 +126,6 @@ pub const KEYS: &[Key] = &[
     key("sharding.strategy", Kind::Text(&["hash"]), "hash", Change::AtRestart),
     key("sharding.initial_shard_count", Kind::IntegerOrAuto(1, 1_024), "auto", Change::AtRestart),
     key("sharding.max_shard_size", Kind::Bytes(MIB, TIB), "1GB", Change::AtOnce),
-    key("sharding.max_commits_per_sec", Kind::Integer(0, MANY), "2500", Change::AtOnce),
     key("sharding.merge_after_sec", Kind::Integer(0, MANY), "3600", Change::AtOnce),
     key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "0.1", Change::AtOnce),
     key("sharding.leaders_follow_clients", Kind::Flag, "true", Change::AtOnce),

@@ -89,7 +89,9 @@ impl PeerMessageKind {
             | PeerMessage::CopyChunk(..)
             | PeerMessage::CopyRefused(..) => Self::Copy,
             PeerMessage::Topology(..) => Self::Topology,
-            PeerMessage::CreateReplica(..) | PeerMessage::RemoveReplica(..) => Self::Order,
+            PeerMessage::CreateReplica(..)
+            | PeerMessage::RemoveReplica(..)
+            | PeerMessage::LeaderWanted(..) => Self::Order,
             PeerMessage::Locks(..) => Self::Locks,
             PeerMessage::Closed(..) => Self::Closed,
             PeerMessage::Quiet(..) => Self::Quiet,

@@ -1,11 +1,12 @@
 //! Tests of leaders that move by the load of the nodes.
 
 use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_core::node::admin::LeadShard;
 use shardforge_harness::workload::pollers;
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::{Fault, World};
 
-use crate::elastic::{SECOND, close, count, n, start, until};
+use crate::elastic::{SECOND, call, close, count, n, start, until};
 use crate::filler::{execute, inject};
 
 const SHARDS: u32 = 12;
@@ -64,4 +65,21 @@ fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
     );
     close(world, &books);
     assert_eq!(books.borrow().errors, [""; 0]);
+}
+
+#[test]
+fn an_operator_chooses_the_leader_of_a_shard_at_any_node() {
+    let world = &mut start(3, |cluster| cluster.config.initial_shard_count = 1);
+    let books = count(world, 2);
+    let shard = ShardId(1);
+    for (called, machine) in [(1, 2), (1, 3), (3, 3), (3, 1), (2, 2)] {
+        assert_eq!(call(world, called, LeadShard { shard, machine }), Ok(()));
+        assert_eq!(world.leader_of(shard), Some(n(machine)));
+    }
+    close(world, &books);
+    inject(world, Fault::Crash(n(3), 60 * SECOND));
+    world.run_for(3 * SECOND);
+    for (machine, reason) in [(3, "it is down"), (4, "no such node")] {
+        assert!(call(world, 1, LeadShard { shard, machine }).unwrap_err().contains(reason));
+    }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_core::node::admin::{GetStatus, SplitShard};
 use shardforge_harness::checker::converged;
+use shardforge_harness::workload::pollers;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::{Cluster, Fault, World};
 
 use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
@@ -150,20 +152,26 @@ fn large_shards_split_and_are_levelled_and_one_large_hash_raises_an_alarm() {
 
 #[test]
 fn a_busy_shard_splits_only_if_another_node_can_take_a_child() {
-    let world = &mut one_shard(3, |cluster| cluster.config.tuning.placement.shard_commits_max = 20);
-    let session = Puppet::at(world, 1);
-    session.run(world, "CREATE TABLE t (id serial PRIMARY KEY)");
-    let write = |world: &mut World| {
-        let until = world.now() + 22 * SECOND;
+    let world =
+        &mut one_shard(3, |cluster| cluster.config.tuning.placement.leaders_follow_clients = true);
+    Puppet::at(world, 1).run(world, "CREATE TABLE t (id serial PRIMARY KEY)");
+    let insert = "INSERT INTO t DEFAULT VALUES";
+    let _writers =
+        [1, 2, 3].map(|machine| pollers::start(world, n(machine), 1, insert, SECOND / 20));
+    let run_overloaded = |world: &mut World| {
+        let until = world.now() + 32 * SECOND;
         while world.now() < until && data_shards(world).len() == 1 {
-            session.run(world, "INSERT INTO t DEFAULT VALUES");
-            world.run_for(Duration::from_millis(20));
+            for node in [1, 2, 3].map(n) {
+                let percent = if world.leader_of(ShardId(1)) == Some(node) { 100 } else { 30 };
+                inject(world, Fault::Degrade(node, Degradation::Load(percent)));
+            }
+            world.run_for(SECOND);
         }
         data_shards(world).len()
     };
-    assert_eq!(write(world), 1);
+    assert_eq!(run_overloaded(world), 1);
     join(world, &[4]);
-    assert_eq!(write(world), 2);
+    assert_eq!(run_overloaded(world), 2);
 }
 
 /// yugabyte/yugabyte-db#8148 and #32697

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * A shard gathers only up to [`GATHERED_LOAD_MAX`], and leaves only above [`OVERLOAD`]. So a steady load moves no shard back.
+//! * A shard gathers only up to `GATHERED_LOAD_MAX`, and leaves only above [`OVERLOAD`]. So a steady load moves no shard back.
 //! * No move makes its target busier than its source, if the estimate of the shard's load is not too low.
 //!
 //! # Source
@@ -23,6 +23,8 @@ pub const OVERLOAD: u64 = 70;
 const GATHERED_LOAD_MAX: u64 = 50;
 /// The target of a move must have less load than its source by one part in so many.
 const GAIN_SHARE: u64 = 5;
+/// A shard is worth a split if it causes more than one part in so many of its leader's load.
+const DOMINANT_SHARE: u64 = 3;
 /// Estimates are in so many parts of a percent, because a node may lead hundreds of shards.
 const PARTS: u64 = 1_000;
 
@@ -99,6 +101,15 @@ impl<'a> Balance<'a> {
         moves
     }
 
+    /// Returns the shard that an overloaded node should split if it can give none away. Another node must have time for a child.
+    pub fn too_busy(&self) -> Option<ShardId> {
+        let node_load = self.estimate(self.me);
+        let gap = node_load.saturating_sub(self.estimates.values().copied().min()?);
+        let (load, led) = self.shards.iter().find(|(_, led)| led.shard != SYSTEM_SHARD)?;
+        let helps = !self.has_most_clients(self.me) && node_load <= GAIN_SHARE * gap;
+        (helps && node_load < DOMINANT_SHARE * load).then_some(led.shard)
+    }
+
     /// Returns the shards that an overloaded node should give away, each with its next leader.
     pub fn spread(mut self) -> Vec<(ShardId, NodeId)> {
         let mut moves = Vec::new();
@@ -159,6 +170,17 @@ mod tests {
             "the target would be overloaded"
         );
         assert_eq!(spread([(100, 90), (30, 9), (40, 9)], 10), [0; 0]);
+    }
+
+    #[test]
+    fn a_shard_is_split_if_it_dominates_its_node_and_another_node_has_time() {
+        let too_busy = |loads, count| {
+            Balance::new(NodeId::machine(1), &nodes(loads), &shards(count, &[2, 3])).too_busy()
+        };
+        assert_eq!(too_busy([(100, 9), (30, 9), (95, 9)], 2), Some(ShardId(1)));
+        assert_eq!(too_busy([(100, 9), (30, 9), (95, 9)], 4), None);
+        assert_eq!(too_busy([(100, 9), (85, 9), (95, 9)], 1), None);
+        assert_eq!(too_busy([(100, 90), (30, 9), (40, 9)], 1), None);
     }
 
     #[test]

@@ -36,12 +36,10 @@ pub struct Policy {
     pub dead_after: Duration,
     /// The loads of two nodes may differ by so many thousandths of the mean.
     pub threshold_per_mille: u64,
-    /// Whether leaders move to the node that runs most transactions.
+    /// Whether leaders move to the node that runs most transactions, and whether load moves and splits shards.
     pub leaders_follow_clients: bool,
     /// A shard with more bytes is split.
     pub shard_bytes_max: u64,
-    /// A shard with more commits in a second is split, if there are more nodes than the factor. 0 turns this off.
-    pub shard_commits_max: u64,
     /// No shard is split without a command if there are so many data shards.
     pub shards_max: usize,
     /// Two neighbours merge when they have been small and calm for so long. Zero turns this off.
@@ -56,7 +54,6 @@ impl Default for Policy {
             threshold_per_mille: 100,
             leaders_follow_clients: false,
             shard_bytes_max: 1 << 30,
-            shard_commits_max: 2_500,
             shards_max: DATA_SHARDS_MAX as usize,
             merge_after: Duration::from_hours(1),
         }

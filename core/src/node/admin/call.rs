@@ -12,6 +12,7 @@ use super::hand_over::HandOver;
 use super::home::SetHome;
 use super::init::{Init, InitProgress, Initialised};
 use super::layout::{ClusterLayout, GetLayout, GetPulse, Pulse};
+use super::lead::LeadShard;
 use super::merge::MergeShards;
 use super::salvage::{Salvage, TakeInventory};
 use super::split::SplitShard;
@@ -147,6 +148,8 @@ operator_calls! {
     SplitShard => NoProgress, Split;
     /// `shardforge shard merge`: replaces two shards by one.
     MergeShards => NoProgress, Merge;
+    /// `shardforge shard lead`: moves the leadership of a shard.
+    LeadShard => NoProgress, ();
     /// `shardforge restore-superuser`: lets the role `postgres` log in again. Not available on the API port.
     RestoreSuperuser => NoProgress, Vec<String>;
     /// The heartbeat of the API. Not available on the peer port.

@@ -114,6 +114,7 @@ fn shards_split_and_merge_by_command() {
         sleep_ms(2000);
         phase.end_without_errors();
     };
+    change("shard lead 1 3", "moved shard=s1 leader=n3");
     change("shard split 1", "split shard=s1");
     change("shard split 2", "split shard=s2");
     nodes[1].operate("shard split 9").exits(1).assert_has("no such shard");

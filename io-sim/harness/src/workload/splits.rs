@@ -6,6 +6,7 @@ use std::time::Duration;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::aimed::AimedFault;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::parts::{PartFault, StoreFault, StoreHarm, StoreOperation};
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan};
@@ -22,7 +23,13 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
     placement.shards_max =
         cluster.config.initial_shard_count as usize + rng.between(2, AUTOMATIC_MAX) as usize;
     placement.shard_bytes_max = [5_000, 50_000, 1 << 30][rng.below(3) as usize];
-    placement.shard_commits_max = [0, 10, 2_500][rng.below(3) as usize];
+    if rng.below(3) == 0 {
+        placement.leaders_follow_clients = true;
+        let node =
+            NodeId::machine(Rng::stream(seed, "overload").between(1, cluster.nodes.into()) as u32);
+        plan.events.push((Duration::ZERO, Fault::Degrade(node, Degradation::Load(100))));
+        plan.events.push((length, Fault::Degrade(node, Degradation::Load(0))));
+    }
     for _ in 0..rng.between(2, 6) {
         add(&mut rng, cluster, plan, length, Change::Split);
     }

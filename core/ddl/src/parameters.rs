@@ -3,7 +3,7 @@
 use ParameterValues::{Boolean, Integer, OrAuto, Real};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::StorageOption;
-use shardforge_planner::catalog::tuning::StorageParameters;
+use shardforge_planner::catalog::tuning::{SHARD_KEY, StorageParameters};
 use shardforge_value::codec::text::parse_bool;
 
 #[derive(Clone, Copy)]
@@ -77,7 +77,7 @@ pub(crate) fn set(
         match name {
             "sharding" if value == "hash" => continue,
             "oids" if matches!(parse_bool(value), Ok(false)) => continue,
-            "sharding" | "shard_key" => {
+            "sharding" => {
                 return Err(SqlError::unsupported(format!(
                     "storage parameter \"{name}\" other than its default"
                 ))
@@ -91,6 +91,11 @@ pub(crate) fn set(
             }
             _ if all.iter().any(|parameter| parameter.0 == name) => {
                 return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+            }
+            SHARD_KEY if kind == "heap" => {} // checked when the table is complete
+            SHARD_KEY if kind == "partitioned" => {
+                return Err(invalid("a partitioned table cannot have a shard key".to_owned())
+                    .hint("Set the parameter shard_key of its partitions."));
             }
             _ => check(kind, name, value)?,
         }

@@ -88,7 +88,7 @@ fn unsupported_statements_fail_with_0a000() {
         "create server elsewhere foreign data wrapper files",
         "create rule r as on insert to t do nothing",
         "set client_encoding = 'johab'",
-        "create table e (a int) with (shard_key = b)",
+        "create table e (a int) with (sharding = range)",
     ] {
         let output = world.query(&client, sql);
         let error = output.lines().find(|line| line.starts_with("ERROR")).unwrap_or_default();

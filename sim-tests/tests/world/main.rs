@@ -40,6 +40,7 @@ mod schema;
 mod scripts;
 mod segments;
 mod sequences;
+mod shard_keys;
 mod shards;
 mod smoke;
 mod space;

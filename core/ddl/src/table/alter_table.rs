@@ -114,6 +114,11 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
 /// Returns the mode in which an action locks its table.
 fn lock_mode(action: &AlterTableAction) -> TableLockMode {
     match action {
+        AlterTableAction::Options(options) | AlterTableAction::ResetOptions(options)
+            if super::shard_key::is_among(options) =>
+        {
+            TableLockMode::AccessExclusive
+        }
         AlterTableAction::Options(_)
         | AlterTableAction::ResetOptions(_)
         | AlterTableAction::Setting(TableSetting::Cluster(_))

@@ -19,7 +19,7 @@ use crate::table::check::used_columns;
 use crate::table::draft::{self, DeclaredKey, Draft, KeyDraft};
 use crate::table::foreign_key::{self, ReferenceDraft};
 use crate::table::inherit::{self, Recursion};
-use crate::table::{inheritance, new_version, sequence};
+use crate::table::{inheritance, new_version, sequence, shard_key};
 use crate::types::collation;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
@@ -474,6 +474,7 @@ impl<'a> TableChange<'a> {
         // Remove the column, and the statistics and constraints that use it.
         let column = self.new.columns.remove(ordinal);
         self.values.remove(ordinal);
+        shard_key::follow_column(&mut self.new, &column.name, None);
         self.not_null.remove(&column.id);
         self.new.tuning.statistics.retain(|statistics| !statistics.reads(column.id));
         self.new.inheritance.columns.remove(&column.id);
@@ -548,6 +549,8 @@ impl<'a> TableChange<'a> {
         let context = self.context;
         context.open.catalog().await?;
         collation::set_index_collations(&mut self.new, context)?;
+        shard_key::choose(&mut self.new)?;
+        self.moves |= shard_key::column_id(&self.new) != shard_key::column_id(&self.old.value);
         // Fails if a change has made the expression of a constraint invalid.
         constraints::rules(&TableAccess::new(Rc::new(self.new.clone())), context)?;
         for column in
@@ -572,6 +575,7 @@ impl<'a> TableChange<'a> {
         // A rewritten table gets a new id, and so new storage.
         if rewrites {
             store_under_key(&mut self.new);
+            shard_key::choose(&mut self.new)?;
             self.new.indexes.iter_mut().for_each(|index| index.options.collation.renew());
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
@@ -640,6 +644,6 @@ fn store_under_key(table: &mut TableDescriptor) {
     }
     let mut key = IndexDescriptor { id: IndexId(0), primary: true, ..table.indexes.remove(at) };
     key.options.is_adopted_key = false;
-    (table.hidden_rowid, table.shard_key) = (false, vec![key.columns[0].column]);
+    table.hidden_rowid = false;
     table.indexes.insert(0, key);
 }

@@ -351,7 +351,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    pub(crate) async fn write(mut self) -> Result<(), SqlError> {
+    /// Completes and stores the table. Returns its descriptor.
+    pub(crate) async fn write(mut self) -> Result<TableDescriptor, SqlError> {
         if self.table.tuning.is_unlogged
             && shardforge_sql::context::temporary::is_temporary(&self.table.schema)
         {
@@ -385,6 +386,7 @@ impl<'a> Draft<'a> {
         self.copy_indexes(&taken).await?;
         self.table.indexes.iter_mut().for_each(|index| index.options.collation.renew());
         collation::set_index_collations(&mut self.table, self.context)?;
+        super::shard_key::choose(&mut self.table)?;
         statistics::name_copies(&mut self.table, self.context).await?;
         partition_rules::check_table(&self.table)?;
 
@@ -419,7 +421,8 @@ impl<'a> Draft<'a> {
         rows::insert_described(&context.open.txn, &self.table).await?;
         context.open.made_table(self.table.id);
         context.open.catalog_changed();
-        self.copy_comments().await
+        self.copy_comments().await?;
+        Ok(self.table)
     }
 }
 
@@ -509,7 +512,7 @@ pub(crate) fn add_key(
         }
     }
 
-    // The index that holds the rows comes first, and its first column is the shard key.
+    // The index that holds the rows comes first, and its first column is the default shard key.
     if index.primary {
         table.hidden_rowid = false;
         table.shard_key = columns.first().copied().into_iter().collect();

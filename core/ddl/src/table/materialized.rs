@@ -67,8 +67,7 @@ pub(crate) async fn create(
         view: ViewDescriptor { oid: draft.table.oid, settings: Default::default(), ..view },
         is_populated: with_data,
     });
-    let table = Rc::new(draft.table.clone());
-    draft.write().await?;
+    let table = Rc::new(draft.write().await?);
     if with_data { fill(&table, plan, context).await.map(Some) } else { Ok(None) }
 }
 

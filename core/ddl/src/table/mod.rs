@@ -26,6 +26,7 @@ pub(crate) mod partition_rules;
 pub(crate) mod rename;
 pub(crate) mod sample;
 pub(crate) mod sequence;
+pub(crate) mod shard_key;
 pub(crate) mod statistics;
 pub(crate) mod storage_options;
 pub(crate) mod table_as;

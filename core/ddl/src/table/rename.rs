@@ -196,5 +196,6 @@ pub(crate) fn rename_column(
     }
     merge_columns::check_name(to)?;
     table.columns[ordinal].name = to.to_owned();
+    super::shard_key::follow_column(table, from, Some(to));
     Ok(())
 }

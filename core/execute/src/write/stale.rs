@@ -151,11 +151,7 @@ impl TableWriter<'_> {
             let batch = context.open.txn.scan(request).await?;
             context.tick(batch.rows.len() + 1).await;
             for found in batch.rows.into_iter().filter(|found| rows.contains(&found.row)) {
-                let first = access.first_key_value(index, &found.key).map_err(corrupted)?;
-                let hash = match access.index_route(index, &[first]) {
-                    Route::Hash(hash) => hash,
-                    _ => all[0].entry.hash, // all entries have one hash
-                };
+                let hash = access.hash_of_entry(index, &found.key).map_err(corrupted)?;
                 let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
                 self.push(index_ref, hash, found.key, kind, None, 0);
                 context.open.unsent.writes.borrow_mut().rotate_right(1);

@@ -258,8 +258,8 @@ pub struct TableDescriptor {
     /// Whether the table has no primary key. Its rows are then keyed by a hidden (node, counter).
     #[serde(default, skip_serializing_if = "is_default")]
     pub hidden_rowid: bool,
-    /// Ordinals of the columns whose hash selects the shard of a row. Empty if `hidden_rowid` is set, because
-    /// then the hidden key is hashed.
+    /// Ordinals of the columns whose hash selects the shard of a row. Empty if the table has neither a stored primary key nor
+    /// the parameter `shard_key`. The hidden key is hashed then.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shard_key: Vec<u16>,
     /// Id for the next index that is created with the table.
@@ -376,6 +376,11 @@ impl TableDescriptor {
             published: Vec::new(),
             upgrade_test: false,
         }
+    }
+
+    /// Returns the ordinal of the shard key, if the parameter `shard_key` has chosen it.
+    pub fn named_shard_key(&self) -> Option<u16> {
+        self.tuning.shard_key().and(self.shard_key.first().copied())
     }
 
     /// Returns the id for a new column: the number of columns that the table has had.

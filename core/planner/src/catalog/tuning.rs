@@ -1,5 +1,5 @@
 //! Settings that only tune the storage, the planner or the replication of PostgreSQL. They are stored and shown, and have no effect.
-//! Only collations have one, and UNLOGGED and REPLICA IDENTITY for publications.
+//! Only collations and `shard_key` have one, and UNLOGGED and REPLICA IDENTITY for publications.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -33,6 +33,16 @@ pub struct TableTuning {
     /// `CREATE STATISTICS`
     #[serde(default, skip_serializing_if = "is_default")]
     pub statistics: Vec<StatisticsObject>,
+}
+
+/// The name of the storage parameter that chooses the shard key of a table.
+pub const SHARD_KEY: &str = "shard_key";
+
+impl TableTuning {
+    /// Returns the name of the column in the parameter [`SHARD_KEY`].
+    pub fn shard_key(&self) -> Option<&str> {
+        self.parameters.iter().find(|(name, _)| name == SHARD_KEY).map(|(_, value)| value.as_str())
+    }
 }
 
 /// The kinds of extended statistics, with their letters in `pg_statistic_ext`.

@@ -96,7 +96,9 @@ fn of_key(context: &ExecContext, table: u32, key: &[u8]) -> Result<Datum, SqlErr
         descriptor.parent.is_none() && key.starts_with(&descriptor.id.0.to_be_bytes())
     });
     let number = match (descriptor, key.split_last_chunk()) {
-        (Some(descriptor), Some((start, counter))) if descriptor.hidden_rowid => {
+        (Some(descriptor), Some((start, counter)))
+            if descriptor.hidden_rowid && descriptor.shard_key.is_empty() =>
+        {
             let counter = i64::from_be_bytes(*counter) & i64::MAX;
             let run = recorded(
                 &key[..key.len() - 3],

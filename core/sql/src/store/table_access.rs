@@ -9,6 +9,9 @@
 //!
 //! The entry of a unique index contains the row's key columns only if one of its columns is NULL. So two rows with
 //! the same values have the same entry key, and the second one is a duplicate.
+//!
+//! The hash of a row is that of its shard key. The hash of an entry is that of its first column, unless the index contains
+//! a column that the parameter `shard_key` names.
 
 use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
@@ -54,6 +57,8 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub struct TableAccess {
     pub descriptor: Rc<TableDescriptor>,
+    /// [`TableDescriptor::named_shard_key`]
+    named_shard_key: Option<u16>,
     encoder: RowEncoder,
     pub decoder: RowDecoder,
     /// The bound expressions of its descriptor. The executor sets them on the first use.
@@ -99,7 +104,8 @@ impl TableAccess {
             (encoder, RowDecoder::with_dropped(stored_types(&descriptor), defaults))
         };
         let (rules, scratch, scans) = Default::default();
-        Self { descriptor, encoder, decoder, rules, scratch, scans }
+        let named_shard_key = descriptor.named_shard_key();
+        Self { descriptor, named_shard_key, encoder, decoder, rules, scratch, scans }
     }
 
     /// Returns the counters of the index at a position, or those of full scans. Only the first call looks them up.
@@ -154,11 +160,14 @@ impl TableAccess {
             }
             None => {
                 let (high, low) = rowid();
+                // The row id ends with the hash of a shard key, so that the key alone leads to the row.
+                let hash = self.named_shard_key.map(|_| self.shard_hash(row));
+                let low = hash.map_or(low, |hash| low << u16::BITS | i64::from(hash));
                 let parts = [Datum::Int8(high), Datum::Int8(low)];
                 for part in &parts {
                     encode_key_column(&mut key, part, false);
                 }
-                hash16(&parts)
+                hash.unwrap_or_else(|| hash16(&parts))
             }
         };
         Ok((checked(key, "row")?, hash))
@@ -172,7 +181,10 @@ impl TableAccess {
         let mut reader = KeyReader::new(&key.0[PREFIX_BYTES..]);
         let high = decode_key_column(&mut reader, &DataType::Int8, false).map_err(corrupted)?;
         let low = decode_key_column(&mut reader, &DataType::Int8, false).map_err(corrupted)?;
-        Ok(hash16(&[high, low]))
+        Ok(match (self.named_shard_key, &low) {
+            (Some(_), Datum::Int8(low)) => *low as u16,
+            _ => hash16(&[high, low]),
+        })
     }
 
     fn shard_hash(&self, row: &[Datum]) -> u16 {
@@ -272,8 +284,8 @@ impl TableAccess {
     /// If a value of the primary key is missing.
     pub fn complete_key(&self, index: &IndexDescriptor, values: &[Datum]) -> RoutedKey {
         if !index.primary {
-            let hash =
-                if index.options.is_one_group() { hash16(&[]) } else { hash_in(index, &values[0]) };
+            let routing = self.routing_position(index).map(|at| &values[at]);
+            let hash = routing.map_or_else(|| hash16(&[]), |value| hash_in(index, value));
             return (self.index_prefix(index, values).into(), hash);
         }
         match self.point(values) {
@@ -296,15 +308,31 @@ impl TableAccess {
         key
     }
 
-    /// Returns the route to the index entries with these values. It depends only on the first column.
+    /// Returns the position of the key of a secondary index that selects the shard of an entry. `None` if all entries have one hash.
+    #[inline]
+    fn routing_position(&self, index: &IndexDescriptor) -> Option<usize> {
+        let named = self.named_shard_key.filter(|_| index.options.is_ordinary());
+        let position =
+            named.and_then(|named| index.columns.iter().position(|key| key.column == named));
+        (!index.options.is_one_group()).then_some(position.unwrap_or(0))
+    }
+
+    /// Returns the hash of a stored entry of a secondary index.
+    pub fn hash_of_entry(&self, index: &IndexDescriptor, key: &Key) -> Result<u16, CodecError> {
+        Ok(match self.routing_position(index) {
+            None => hash16(&[]),
+            Some(0) => hash_in(index, &self.first_key_value(index, key)?),
+            Some(at) => hash_in(index, &self.key_values(index, key)?[at]),
+        })
+    }
+
+    /// Returns the route to the index entries whose keys begin with these values.
     pub fn index_route(&self, index: &IndexDescriptor, values: &[Datum]) -> Route {
         if index.primary {
             return self.point(values).1;
         }
-        values
-            .first()
-            .filter(|_| !index.options.is_one_group())
-            .map_or(Route::All, |first| Route::Hash(hash_in(index, first)))
+        let routing = self.routing_position(index).and_then(|at| values.get(at));
+        routing.map_or(Route::All, |value| Route::Hash(hash_in(index, value)))
     }
 
     /// Returns the entry of a row in a secondary index.
@@ -343,8 +371,8 @@ impl TableAccess {
         if index.options.is_covering {
             included::append(&mut key, &self.descriptor, index, row);
         }
-        let first = values.next().filter(|_| !index.options.is_one_group());
-        let hash = first.map_or_else(|| hash16(&[]), |first| hash_in(index, first));
+        let routing = self.routing_position(index).and_then(|at| values.nth(at));
+        let hash = routing.map_or_else(|| hash16(&[]), |value| hash_in(index, value));
         Ok(IndexEntry { key: checked(key, "index row")?, hash, row: suffix })
     }
 
@@ -468,8 +496,8 @@ fn keyed<'v>(index: &IndexDescriptor, value: &'v Datum) -> Cow<'v, Datum> {
 }
 
 #[inline]
-fn hash_in(index: &IndexDescriptor, first: &Datum) -> u16 {
-    hash16(std::slice::from_ref(&*keyed(index, first)))
+fn hash_in(index: &IndexDescriptor, value: &Datum) -> u16 {
+    hash16(std::slice::from_ref(&*keyed(index, value)))
 }
 
 /// Returns the values of columns that are missing in a stored row. Empty if they are all NULL.

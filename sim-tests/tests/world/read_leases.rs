@@ -2,6 +2,7 @@
 
 use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_core::node::admin::HandOver;
+use shardforge_io_sim::conditions::{Conditions, LinkCondition};
 use shardforge_io_sim::{Fault, World};
 
 use crate::elastic::{HOUR, SECOND, n, start, until};
@@ -60,6 +61,41 @@ fn a_copy_ends_with_a_small_or_a_spilled_write() {
     copy(world, &reader, "4");
     writer.run(world, "COMMIT");
     assert_eq!(reader.ask(world, QUERY), "15");
+}
+
+/// Returns the second answer of a snapshot whose first one came from a copy. A spilled transaction commits in between.
+fn answer_after_spilled_commit() -> String {
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    copy(world, &reader, "3");
+    writer.run(world, "BEGIN; UPDATE items SET price = 5");
+
+    // The snapshot begins while the recall of the commit is on its way to the oracle.
+    let mut conditions =
+        Conditions::uniform(&world.ids(), LinkCondition::default(), Default::default());
+    conditions.links.get_mut(&(n(2), n(1))).unwrap().one_way = SECOND / 20;
+    world.set_conditions(conditions);
+    let recalls = |world: &World| world.marks().get("LeasesRecalled").copied();
+    let before = recalls(world);
+    writer.send(world, "COMMIT");
+    assert!((0..1_000).any(|_| {
+        world.run_for(SECOND / 1_000);
+        recalls(world) != before
+    }));
+    assert_eq!(reader.ask(world, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {QUERY}")), "3");
+    assert_eq!(writer.answer(world), "");
+    reader.ask(world, QUERY)
+}
+
+#[test]
+fn a_spilled_write_commits_above_a_snapshot_that_has_read_a_copy() {
+    assert_eq!(answer_after_spilled_commit(), "3");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b349_changes_a_snapshot() {
+    assert_eq!(shardforge_core::probe::with_bug(349, answer_after_spilled_commit), "15");
 }
 
 #[test]

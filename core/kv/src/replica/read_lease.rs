@@ -15,7 +15,7 @@ use std::rc::Rc;
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{CommitBody, LeaseBody, ShardResponse, TimestampBody};
-use super::spill::table_of;
+use super::spill::{Marker, table_of};
 use crate::knob;
 use crate::mvcc::read::family_of;
 use crate::step::event::Event;
@@ -37,6 +37,8 @@ pub(super) struct ReadLeases {
     leased: BTreeSet<KeyPrefix>,
     /// The highest epoch of these leases.
     epoch: u64,
+    /// The timestamp of the last recall. Reads from the copies of earlier leases are below it.
+    recalled_at: Timestamp,
     /// Occurs when the running recall has ended, also after a failure.
     pub(super) recalling: Option<Event>,
 }
@@ -84,6 +86,19 @@ impl Replica {
             || spilled.is_some() && leased.iter().any(has_batches_in)
     }
 
+    /// Keeps the commit of a spilled transaction above the reads from copies. A read at the leader pushes the marker of each batch that it
+    /// skips, but one from a copy cannot.
+    pub(super) fn push_past_copies(&self, spilled: TxnId) {
+        let leader = &mut *self.leader.borrow_mut();
+        if leader.read_leases.recalled_at != Timestamp::ZERO {
+            leader.tscache.raise(
+                &Marker::Commit.key(spilled),
+                leader.read_leases.recalled_at,
+                None,
+            );
+        }
+    }
+
     fn begin_recall(&self) -> Event {
         let mut leader = self.leader.borrow_mut();
         if let Some(running) = &leader.read_leases.recalling {
@@ -107,6 +122,7 @@ impl Replica {
             return; // the event was set when the term ended
         }
         if let Ok(at) = recalled_at {
+            leader.read_leases.recalled_at = leader.read_leases.recalled_at.max(at);
             for prefix in std::mem::take(&mut leader.read_leases.leased) {
                 leader.tscache.raise_span(&Span::prefix(prefix_key(prefix)), at, None);
             }

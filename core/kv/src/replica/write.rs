@@ -150,6 +150,7 @@ impl Replica {
             if let Some(txn) = spilled {
                 crate::mark!(MarkerChecked, self.shard(), txn.node);
                 self.leader.borrow_mut().tscache.reservations.release(txn);
+                self.push_past_copies(txn);
                 if let Some(outcome) = self.check_marker(txn, body.txn.id, body.at)? {
                     return self.refuse(term, body, outcome).await;
                 }

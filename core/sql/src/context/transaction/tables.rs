@@ -286,7 +286,11 @@ impl OpenTransaction {
     /// As [`Self::see_newest_catalog`], while a statement runs. The rows that it reads stay the same.
     pub(crate) async fn renew_within_statement(&self, services: &Services) -> Result<(), SqlError> {
         match self.isolation {
-            Isolation::Serializable => self.see_newest_catalog(services).await,
+            Isolation::Serializable => {
+                self.see_newest_catalog(services).await?;
+                // The statement goes on, so a catalog with its transaction's own changes must be loaded now.
+                self.catalog().await.map(drop)
+            }
             Isolation::RepeatableRead | Isolation::ReadCommitted => {
                 self.set_present(services.catalog.refresh(&services.source).await?).await
             }

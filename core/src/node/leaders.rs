@@ -5,7 +5,7 @@
 //! (`shard::balance`). If the cluster has a home region, all leaders return to it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::effect::LogLevel;
@@ -18,6 +18,9 @@ use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
 use shardforge_kv::shard::balance::{Balance, LedShard, NodeLoad, OVERLOAD};
+
+/// A shard is busy if it causes more than one part in so many of the load at which a node is overloaded.
+const BUSY_SHARE: u64 = 8;
 
 /// What this node has found out about leaders and load.
 #[derive(Default)]
@@ -156,12 +159,15 @@ fn has_lasting_overload(shared: &Shared) -> bool {
     has_lasted
 }
 
-/// Returns the load that each shard causes on all nodes together, in percent of one node. It divides their load by the requests.
-pub(super) fn shard_loads(shared: &Shared) -> BTreeMap<ShardId, u64> {
+/// Returns the data shards that cause a notable load. It divides the load of all nodes by the requests of the shards.
+pub(super) fn busy_shards(shared: &Shared) -> BTreeSet<ShardId> {
     let load: u64 = node_loads(shared).values().map(|load| load.percent).sum();
     let rates = moves::reports(shared).requests_per_s;
     let requests = rates.values().copied().map(u64::from).sum::<u64>().max(1);
-    rates.into_iter().map(|(shard, rate)| (shard, load * u64::from(rate) / requests)).collect()
+    let is_busy = |(shard, rate): &(ShardId, u32)| {
+        *shard != SYSTEM_SHARD && OVERLOAD / BUSY_SHARE < load * u64::from(*rate) / requests
+    };
+    rates.into_iter().filter(is_busy).map(|(shard, _)| shard).collect()
 }
 
 fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {

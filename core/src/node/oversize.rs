@@ -7,7 +7,7 @@ use super::admin::refused;
 use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::shared::Shared;
-use super::{gc, moves, topology};
+use super::{gc, leaders, moves, topology};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
@@ -18,7 +18,7 @@ use shardforge_kv::shard::topology::{NodeState, Topology};
 
 /// The borders of a shard without one are searched again when it has grown by one part in so many.
 const GROWTH_SHARE: u64 = 4;
-/// Load splits no shard if the cluster has so many for each node. A query without a hash asks them all.
+/// Reads split no shard if the cluster has so many for each node. They may all be for one row.
 const SHARDS_PER_NODE: usize = 4;
 /// A shard with more requests for each commit is busy with reads, whose hashes are not sampled.
 const REQUESTS_PER_COMMIT_MAX: u64 = 50;
@@ -60,15 +60,15 @@ fn busy_shard(
     let shard = shared.leaders.too_busy.take()?;
     let (host, sample) = samples.iter().find(|(host, _)| host.shard == shard)?;
 
-    // A split only helps if a node without a replica can take a child.
+    // A split only helps if a node without a replica can take a child. Further busy shards would only make the batches of each smaller.
     let topology = shared.topology();
     let nodes = topology.in_state(NodeState::Active).count();
-    if nodes <= topology.voter_count() || SHARDS_PER_NODE * nodes <= topology.data_shards().count()
-    {
+    if nodes <= topology.voter_count() || nodes <= leaders::busy_shards(shared).len() {
         return None;
     }
     let requests = u64::from(host.requests_per_s.get()) * window.as_millis() as u64 / 1_000;
     let border = match REQUESTS_PER_COMMIT_MAX * sample.count < requests {
+        true if SHARDS_PER_NODE * nodes <= topology.data_shards().count() => return None,
         true => middle(divisible_hashes(shared, &topology, shard).ok()?),
         false => sample.border()?,
     };

@@ -14,13 +14,12 @@ use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::shard::balance::OVERLOAD;
 use shardforge_kv::shard::merge::{MERGES_MAX, Merge, Merges};
 use shardforge_kv::shard::placement::NodeReports;
 use shardforge_kv::shard::topology::Topology;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// A child has at most one part in so many of the bytes and of the load at which it would split again.
+/// A child has at most one part in so many of the bytes at which it would split again.
 const LIMIT_SHARE: u64 = 4;
 
 /// For each replica of this node: since when it has been small and calm and has not moved.
@@ -71,11 +70,11 @@ fn bytes_max(shared: &Shared) -> u64 {
 
 fn measure(shared: &Shared, before: &Calm) -> Calm {
     let now = shared.step.now().mono;
-    let loads = leaders::shard_loads(shared);
+    let busy = leaders::busy_shards(shared);
     let topology = shared.topology();
     let measured = shared.all_hosts().into_iter().map(|host| {
         let since = before.get(&host.shard).copied().unwrap_or(now);
-        let is_busy = loads.get(&host.shard).is_some_and(|load| OVERLOAD < 2 * LIMIT_SHARE * load);
+        let is_busy = busy.contains(&host.shard);
         let is_small = host.bytes.get().is_some_and(|bytes| bytes <= bytes_max(shared));
         let moves = topology.shards.get(&host.shard).is_some_and(|record| record.moving.is_some());
         (host.shard, if is_small && !is_busy && !moves { since } else { now })

@@ -190,3 +190,21 @@ fn planted_b347_and_b348_let_a_node_read_after_a_revoke() {
     assert_eq!(with_bug(347, || answer_after_revoke(false)), "1");
     assert_eq!(with_bug(348, || answer_after_revoke(true)), "1");
 }
+
+#[cfg(planted)]
+#[test]
+fn planted_b344_and_b346_read_a_copy_after_a_write() {
+    use shardforge_core::probe::with_bug;
+    let answer_after_write = |query: &str| {
+        let (mut world, writer, reader) = begin();
+        let world = &mut world;
+        reader.ask(world, query);
+        copy(world, &reader, "3");
+        reader.ask(world, query);
+        writer.run(world, "UPDATE items SET price = 2 WHERE id = 1");
+        reader.ask(world, query)
+    };
+    assert_eq!(with_bug(344, || answer_after_write(QUERY)), "3");
+    let one_row = "SELECT price FROM items WHERE id = 1";
+    assert_eq!(with_bug(346, || answer_after_write(one_row)), "1");
+}

@@ -44,6 +44,13 @@ def draw_truncate(draw):
     return f"truncate {name}{draw.optional(0.7, ' cascade')}"
 
 
+def draw_online_build(draw):
+    table = draw.table()
+    name = draw.rng.choice(list(table.partitions) or [table.name])
+    kind, column = draw.rng.choice((("index", "v"), ("unique index", "u")))
+    return f"create {kind} concurrently on {name} ({column})"
+
+
 def draw_object_read(draw):
     """Returns a read of the catalog, or of an object that is not a table."""
     if draw.schema.objects and chance(draw.rng, 0.8):
@@ -80,7 +87,6 @@ def draw_schema_change(draw):
         f"{alter} disable trigger user",
         f"{alter} rename to {table.name}_renamed",
         f"create index on {table.name} (v)",
-        f"create index concurrently on {table.name} (v)",
         f"create unique index on {table.name} (id, v)",
         f"drop table {table.name} cascade",
         f"comment on table {table.name} is 'changed'",

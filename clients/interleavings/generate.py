@@ -3,7 +3,13 @@
 import random
 
 from cases import SESSIONS, Case, Step
-from changes import draw_object_read, draw_schema_change, draw_table_lock, draw_truncate
+from changes import (
+    draw_object_read,
+    draw_online_build,
+    draw_schema_change,
+    draw_table_lock,
+    draw_truncate,
+)
 from routines import draw_body
 from schema import chance, draw_schema
 from statements import Statements
@@ -28,6 +34,8 @@ def draw_case(seed):
 def draw_transaction(draw, forms, is_repeatable):
     """Returns a transaction block, or statements that commit on their own."""
     rng = draw.rng
+    if chance(rng, 0.02):
+        return [draw_online_build(draw)]
     if chance(rng, 0.2):
         return rng.choice([form for form in forms if form not in NEED_BLOCK] or [update])(draw)
     statements = ["begin isolation level repeatable read" if is_repeatable else "begin"]

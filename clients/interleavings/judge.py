@@ -75,6 +75,26 @@ def other_victim(mismatch, postgres):
     return False
 
 
+def avoided_deadlock(mismatch, postgres):
+    """Only PostgreSQL deadlocks. It has the tested outcome if the waiting statement begins later.
+
+    ShardForge takes the strongest lock of a table at once, and checks a batch of rows together.
+    So a statement can wait with fewer locks. Its client cannot tell that from a slow network.
+    """
+    *earlier, last = mismatch.expected
+    found = mismatch.actual.outcomes
+    if postgres is None or not has_deadlock(last.outcomes) or has_deadlock(found):
+        return False
+    steps = [event.step for event in earlier]
+    for session in sorted(name for name in found if name != last.step.session):
+        at = max(at for at, step in enumerate(steps) if step.session == session)
+        postponed = (*steps[:at], *steps[at + 1 :], last.step, steps[at])
+        events = postgres.run(replace(mismatch.case, steps=postponed))[len(steps) - 1 :]
+        if events[0].step == last.step and events[0].outcomes | events[1].outcomes == found:
+            return True
+    return False
+
+
 def race_of_waiters(mismatch, _postgres):
     """This step or an earlier one may have woken two waiting sessions.
 
@@ -183,16 +203,26 @@ def rewrite_of_referenced_table(mismatch, _postgres):
     return mismatch.symptom()[1] in ("waits", "40P01") and not referenced.isdisjoint(retyped)
 
 
-def lock_of_online_build(mismatch, _postgres):
-    """In PostgreSQL a lock is not free while another session waits in CREATE INDEX CONCURRENTLY.
+def phase_of_online_build(mismatch, _postgres):
+    """CREATE INDEX CONCURRENTLY waits for other sessions, and holds less meanwhile.
 
-    ShardForge's build holds no lock between its steps, because another node may continue it.
+    ShardForge's build waits for locked rows, and first for transactions at REPEATABLE READ. Only
+    then does its unique index reject duplicates. It waits for no snapshot at READ COMMITTED. It
+    holds no lock between its steps, because another node may continue it.
     """
     statements = {event.step.session: event.step.sql for event in mismatch.expected}
-    builders = [name for name, sql in statements.items() if "index concurrently" in sql]
-    is_building = any(name in mismatch.expected[-1].outcomes for name in builders)
-    is_blocked = mismatch.symptom()[0] in ("waits", "55P03")
-    return is_building and is_blocked and mismatch.session() not in builders
+    outcomes = mismatch.expected[-1].outcomes
+    builds = {name: sql for name, sql in statements.items() if "index concurrently" in sql}
+    running = [sql for name, sql in builds.items() if name in outcomes]
+    code = " ".join(mismatch.code())
+    wanted, found = mismatch.symptom()
+    if mismatch.session() not in builds:
+        is_unique = any("unique" in sql for sql in running) and "repeatable read" in code
+        return bool(running) and (wanted in ("waits", "55P03") or (is_unique and wanted == "23505"))
+    if found == "waits":
+        return bool(re.search(r" for (no key )?update|repeatable read", code))
+    has_snapshot = "declare c cursor" in code or list(outcomes.values()).count(WAITS) > 1
+    return wanted == "waits" and has_snapshot
 
 
 def futile_wait(mismatch, postgres):
@@ -317,13 +347,14 @@ RULES = (
     waiting_key_share,
     two_rows_of_one_key,
     rewrite_of_referenced_table,
-    lock_of_online_build,
+    phase_of_online_build,
     early_reference,
     second_index_build,
     detach_of_referenced_partition,
     needless_refusal,
     defect_of_postgresql,
     plan_or_row_order,
+    avoided_deadlock,
     futile_wait,
     later_row_first,
 )

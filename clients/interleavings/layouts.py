@@ -25,6 +25,10 @@ class Layout:
     has_gaps: bool = False
     # Extra indexes return the rows in this order of their ids: "asc" or "desc".
     index_order: str | None = None
+    # The planner expects one row in each table, so it puts the table into the hash of a join.
+    is_small: bool = False
+    # The index of a primary key is the newest, so an insert checks it last.
+    has_late_key: bool = False
     # A plan scans and locks all partitions.
     is_unpruned: bool = False
     # The sessions have cached the bounds of the partitions, so they need no lock of the parent.
@@ -59,6 +63,12 @@ class Layout:
                 for prefix in ("", "u, ", "ref, ", "v, "):
                     index = f"create index on {table} ({prefix}id {self.index_order})"
                     statements.append(if_possible(index))
+        if self.is_small:
+            statements.append(ONE_ROW)
+        if self.has_late_key:
+            keyed = re.findall(r"create table (\w+) \(id int primary key", "\n".join(setup))
+            renewals = [f"reindex index concurrently {table}_pkey" for table in keyed]
+            return ["; ".join(statements), *renewals]
         if not (self.has_gaps and tables and positions):
             return ["; ".join(statements)]
 
@@ -84,10 +94,17 @@ ALTERNATIVES = (
     Layout("seqscan", "nestloop", has_gaps=True),
     Layout("seqscan", "mergejoin", shuffle=1, has_gaps=True),
     Layout("bitmapscan", "nestloop", shuffle=1, is_reversed=True),
+    Layout("seqscan", "hashjoin", is_small=True, has_late_key=True),
 )
 
 # These change only the locks of tables, so the tested server must have exactly their outcome.
 LOCK_ALTERNATIVES = (Layout(is_unpruned=True), Layout(is_warm=True))
+
+ONE_ROW = (
+    "select pg_restore_relation_stats("
+    "'schemaname', 'public', 'relname', relname::text, 'relpages', 1, 'reltuples', 1::real)"
+    " from pg_class where relnamespace = 'public'::regnamespace and relkind = 'r'"
+)
 
 LOAD_BOUNDS = "select pg_get_partition_constraintdef(oid) from pg_class where relispartition"
 

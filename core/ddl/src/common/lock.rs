@@ -308,15 +308,23 @@ pub(crate) async fn fence_all(
     Ok(())
 }
 
-/// Locks and fences those tables with these OIDs that exist.
-pub(crate) async fn fenced_tables(
+/// Locks those tables with these OIDs that exist.
+pub(crate) async fn tables(
     context: &ExecContext,
     oids: &[u32],
 ) -> Result<Vec<Locked<TableDescriptor>>, SqlError> {
     let find = |catalog: &Catalog| {
         Ok(Vec::from_iter(oids.iter().filter_map(|oid| catalog.table_by_oid(*oid).cloned())))
     };
-    let all = bind_all(context, Some(TableLockMode::AccessExclusive), &find).await?;
+    bind_all(context, Some(TableLockMode::AccessExclusive), &find).await
+}
+
+/// Locks and fences those tables with these OIDs that exist.
+pub(crate) async fn fenced_tables(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<Vec<Locked<TableDescriptor>>, SqlError> {
+    let all = tables(context, oids).await?;
     fence_all(context, all.iter().collect()).await?;
     Ok(all)
 }

@@ -43,12 +43,17 @@ pub(crate) async fn truncate(
         }
         let catalog = context.open.catalog().await?;
         let below = catalog.descendants(&locked.value, &context.facts.search_path());
+        let earlier_count = all.len();
         for member in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
             context.check_session(&catalog, member.oid)?;
             check_no_cursor(context, member, "TRUNCATE")?;
             if !all.contains(&member.oid) {
                 all.push(member.oid);
             }
+        }
+        // The children are locked before the next table, and before those that refer to them.
+        if earlier_count + 1 < all.len() {
+            lock::tables(context, &all[earlier_count..]).await?;
         }
     }
     truncate_locked(all, restart_identity, cascade, context).await

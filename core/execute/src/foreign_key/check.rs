@@ -42,7 +42,8 @@ pub async fn find_missing<'a>(
     Ok(None)
 }
 
-/// Returns for each list of values of the referring columns whether it needs a row that does not exist.
+/// Returns for each list of values of the referring columns whether it needs a row that does not exist. After the first such
+/// list, a row that cannot be locked at once also counts as missing.
 pub(super) async fn lack_rows(
     link: &ForeignLink,
     rows: &[Row],

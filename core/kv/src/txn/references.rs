@@ -121,6 +121,7 @@ impl Transaction {
 
     /// Locks the rows of keys to which the transaction has added references. Returns an outcome for each key, which has a row
     /// if the reference is valid. Only SERIALIZABLE locks a key without a row, or waits for its insert.
+    /// After a key without a row it does not wait: a busy row and all later ones are then [`LockOutcome::Outdated`].
     ///
     /// READ COMMITTED locks the rows of a new snapshot, and REPEATABLE READ those of its own.
     ///
@@ -213,10 +214,21 @@ impl Transaction {
         let _view = if is_fixed { None } else { Some(self.view_newest().await?) };
         let places = Vec::from_iter((0..locks.len()).filter(|at| outcomes[*at].found().is_none()));
         let wanted = Vec::from_iter(places.iter().map(|at| locks[*at].clone()));
-        let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
+        let mut has_missing = false;
         let mut done = 0;
         while done < wanted.len() {
-            for mut outcome in self.lock_in_order(&wanted[done..], scope).await? {
+            let next = match has_missing {
+                true => self.lock_free_rows(&wanted[done..]).await?,
+                false => {
+                    let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
+                    self.lock_in_order(&wanted[done..], scope).await?
+                }
+            };
+            if next.is_empty() {
+                places[done..].iter().for_each(|at| outcomes[*at] = LockOutcome::Outdated);
+                break;
+            }
+            for mut outcome in next {
                 // An entry of an index is replaced when its row gets another primary key, and so does not show where a row ends.
                 let lock = &wanted[done];
                 let has_ended =
@@ -233,6 +245,7 @@ impl Transaction {
                         "a referenced row was deleted concurrently",
                     ));
                 }
+                has_missing |= outcome.found().is_none();
                 outcomes[places[done]] = outcome;
                 done += 1;
             }

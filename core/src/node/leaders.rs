@@ -16,7 +16,7 @@ use super::shared::Shared;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
+use shardforge_kv::recovery::health::{HealthReport, ReplicaHealth, SpaceLevel};
 use shardforge_kv::shard::balance::{Balance, LedShard, NodeLoad, OVERLOAD};
 
 /// A shard is busy if it causes more than one part in so many of the load at which a node is overloaded.
@@ -171,15 +171,22 @@ pub(super) fn busy_shards(shared: &Shared) -> BTreeSet<ShardId> {
 }
 
 fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {
-    let load =
-        |percent: u8, transactions_per_s| NodeLoad { percent: percent.into(), transactions_per_s };
+    let led_requests = |replica: &ReplicaHealth| match replica.led_term {
+        Some(_) => u64::from(replica.requests_per_s),
+        None => 0,
+    };
+    let of_peer = |report: &HealthReport| NodeLoad {
+        percent: report.load_percent.into(),
+        transactions_per_s: report.connection.transactions_per_s,
+        requests_per_s: report.replicas.values().map(led_requests).sum(),
+    };
+    let local = NodeLoad {
+        percent: shared.leaders.load_percent.get().into(),
+        transactions_per_s: shared.leaders.rate.get(),
+        requests_per_s: shared.all_hosts().iter().map(|host| led_requests(&host.health())).sum(),
+    };
     let health = shared.recovery.health.borrow();
-    let peers = health
-        .peers()
-        .map(|(id, report)| (id, load(report.load_percent, report.connection.transactions_per_s)));
-    peers
-        .chain([(shared.me(), load(shared.leaders.load_percent.get(), shared.leaders.rate.get()))])
-        .collect()
+    health.peers().map(|(id, report)| (id, of_peer(report))).chain([(shared.me(), local)]).collect()
 }
 
 /// Returns the shards that this node leads. Their successors are at home, if the cluster has one.

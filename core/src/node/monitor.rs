@@ -533,7 +533,7 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
 /// Transfers the leadership of a shard if a better leader exists. Returns that node.
 pub(super) fn fail_over(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<NodeId> {
     let (to, _) = better_leader(shared, host)?;
-    if shared.draining.get() && !host.store.condition.is_damaged() {
+    if host.replica.is_serving() && !host.store.condition.is_damaged() {
         let shared = Rc::clone(shared);
         let host = Rc::clone(host);
         shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });

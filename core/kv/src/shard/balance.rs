@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! * A shard gathers only up to `GATHERED_LOAD_MAX`, and leaves only above [`OVERLOAD`]. So a steady load moves no shard back.
-//! * No move makes its target busier than its source, if the estimate of the shard's load is not too low.
+//! * Each move lowers the higher load of its two nodes, if the estimate of the shard's load is not too low.
 //!
 //! # Source
 //!
@@ -35,6 +35,8 @@ pub struct NodeLoad {
     pub percent: u64,
     /// The transactions that it begins in a second.
     pub transactions_per_s: u64,
+    /// The requests that it gets in a second for the shards that it leads.
+    pub requests_per_s: u64,
 }
 
 /// A shard that the node leads.
@@ -110,6 +112,15 @@ impl<'a> Balance<'a> {
         (helps && node_load < DOMINANT_SHARE * load).then_some(led.shard)
     }
 
+    /// Returns the load of a shard as its share of the difference to a node that gets fewer requests. That omits the load which
+    /// both nodes have from their sessions and as followers.
+    fn load_beside(&self, led: &LedShard, other: NodeId) -> Option<u64> {
+        let [source, target] = [self.nodes.get(&self.me)?, self.nodes.get(&other)?];
+        let load = source.percent.checked_sub(target.percent)? * PARTS;
+        (load * led.requests_per_s)
+            .checked_div(source.requests_per_s.checked_sub(target.requests_per_s)?)
+    }
+
     /// Returns the shards that an overloaded node should give away, each with its next leader.
     pub fn spread(mut self) -> Vec<(ShardId, NodeId)> {
         let mut moves = Vec::new();
@@ -123,7 +134,9 @@ impl<'a> Balance<'a> {
                 continue;
             };
             let gap = self.estimate(self.me).saturating_sub(self.estimate(idlest));
-            if 0 < load && 2 * load <= gap && self.estimate(self.me) <= GAIN_SHARE * gap {
+            let load = load.min(self.load_beside(led, idlest).unwrap_or(load));
+            // The new gap is at most a third of the old one, so the shard does not return.
+            if 0 < load && 3 * load <= 2 * gap && self.estimate(self.me) <= GAIN_SHARE * gap {
                 self.transfer(load, idlest);
                 moves.push((led.shard, idlest));
             }
@@ -137,7 +150,11 @@ mod tests {
     use super::*;
 
     fn nodes(loads: [(u64, u64); 3]) -> BTreeMap<NodeId, NodeLoad> {
-        let load = |(percent, transactions_per_s)| NodeLoad { percent, transactions_per_s };
+        let load = |(percent, transactions_per_s)| NodeLoad {
+            percent,
+            transactions_per_s,
+            requests_per_s: 0,
+        };
         (1..).map(NodeId::machine).zip(loads.map(load)).collect()
     }
 
@@ -170,6 +187,17 @@ mod tests {
             "the target would be overloaded"
         );
         assert_eq!(spread([(100, 90), (30, 9), (40, 9)], 10), [0; 0]);
+    }
+
+    #[test]
+    fn the_load_of_sessions_keeps_no_shard_from_a_node_that_leads_none() {
+        let spread = |requests: [u64; 3]| {
+            let mut nodes = nodes([(100, 9), (70, 9), (70, 9)]);
+            nodes.values_mut().zip(requests).for_each(|(load, rate)| load.requests_per_s = rate);
+            targets(Balance::new(NodeId::machine(1), &nodes, &shards(2, &[2, 3])).spread())
+        };
+        assert_eq!(spread([200, 0, 0]), [2]);
+        assert_eq!(spread([200, 100, 100]), [0; 0], "the target would lead two");
     }
 
     #[test]

@@ -121,7 +121,8 @@ pub fn first_row(planned: &Planned, parameters: &[Datum]) -> Option<FirstRow> {
     let key: Vec<Operand> = key_of(&source.scan)?.iter().map(operand).collect::<Option<_>>()?;
     let is_unconditional = source.scan.filter.is_none() && source.filter.is_none();
     let lock = if is_unconditional { lock } else { LockMode::None };
-    Some(FirstRow { place: locate(&key, access, parameters)?, lock, is_alone: planned.is_brief })
+    let is_alone = planned.is_brief && !planned.reads_indirectly;
+    Some(FirstRow { place: locate(&key, access, parameters)?, lock, is_alone })
 }
 
 /// Whether the text of a type's values depends neither on the catalog nor on the statement.

@@ -7,6 +7,8 @@ use shardforge_base::error::SqlError;
 use shardforge_execute::blind::is_blind_insert;
 use shardforge_execute::planned::Planned;
 use shardforge_execute::point::first_row;
+use shardforge_parser::ast::Statement;
+use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_value::datum::Datum;
 
@@ -44,12 +46,21 @@ fn inserts_unique_keys(planned: &Planned) -> bool {
 }
 
 impl Session {
-    /// Calls [`read_first_row`] with the cached plan of a statement.
+    /// Calls [`read_first_row`] with the cached plan of a statement. A change of a table takes its first lock instead.
     pub(crate) async fn read_ahead(
         &self,
         request: &Request,
         open: &OpenTransaction,
     ) -> Result<(), SqlError> {
+        if let Some(
+            Statement::CreateTable(_) | Statement::AlterTable(_) | Statement::CreateIndex(_),
+        ) = request.prepared.statement.as_deref()
+            && self.services.source.is_oracle_on_peer()
+        {
+            let work =
+                async { Ok(open.txn.begin_definitions_ahead(SystemTable::definitions).await?) };
+            return Self::guarded(&self.inbox, self.statement_expiry(), work).await;
+        }
         let Work::Planned(slot) = &request.prepared.work else { return Ok(()) };
         let Some(planned) = slot.borrow().clone() else { return Ok(()) };
         let may_be_early = planned.may_begin_early && self.services.source.is_oracle_on_peer();

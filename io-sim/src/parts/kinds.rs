@@ -141,6 +141,8 @@ impl PeerMessageKind {
                 Self::Waits
             }
             RequestBody::Timestamp(..)
+            | RequestBody::HoldAndLock(..)
+            | RequestBody::ReturnValues(_)
             | RequestBody::Lease(..)
             | RequestBody::RecallLeases(_)
             | RequestBody::RevokeCatalogLease => Self::Timestamp,

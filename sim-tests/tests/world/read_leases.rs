@@ -183,6 +183,21 @@ fn a_revoke_outwaits_the_catalog_lease_of_a_node_that_is_cut_off() {
     assert_eq!([false, true].map(answer_after_revoke), ["42501"; 2]);
 }
 
+#[test]
+fn the_node_of_a_revoke_ends_its_own_catalog_lease() {
+    const ONE_ROW: &str = "SELECT price FROM items WHERE id = 1";
+    let (mut world, writer, reader) = begin();
+    let world = &mut world;
+    writer.run(world, "CREATE ROLE app; GRANT SELECT ON items TO app");
+    let revoker = Puppet::at(world, 3);
+    reader.run(world, "SET ROLE app");
+    copy(world, &reader, "3");
+    revoker.run(world, "BEGIN; REVOKE SELECT ON items FROM app");
+    (0..2).for_each(|_| assert_eq!(reader.ask(world, ONE_ROW), "1"));
+    revoker.run(world, "COMMIT");
+    assert_eq!(reader.ask(world, ONE_ROW), "42501");
+}
+
 #[cfg(planted)]
 #[test]
 fn planted_b347_and_b348_let_a_node_read_after_a_revoke() {

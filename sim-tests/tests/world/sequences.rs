@@ -1,10 +1,13 @@
 //! Sequences that several nodes draw from.
 
+use shardforge_core::base::id::SYSTEM_SHARD;
 use shardforge_io_sim::trace::Trace;
-use shardforge_io_sim::{Cluster, FaultPlan, Outcome, World};
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
-use crate::elastic::start;
+use crate::elastic::{n, start};
+use crate::filler::inject;
 use crate::puppet::Puppet;
+use crate::read_leases::lead;
 use crate::remote::Remote;
 
 /// The first value of a query's result, or the SQLSTATE of its error.
@@ -29,7 +32,7 @@ fn setval_takes_effect_on_all_nodes_at_once() {
     let insert = "INSERT INTO t (v) VALUES (3) RETURNING id";
     value(&mut world, &one, "CREATE TABLE t (id serial PRIMARY KEY, v int)");
     assert_eq!(value(&mut world, &one, insert), "1");
-    assert_eq!(value(&mut world, &two, insert), "65");
+    assert_eq!(value(&mut world, &two, insert), "2");
     value(&mut world, &one, "INSERT INTO t SELECT g, g FROM generate_series(66, 80) g");
     assert_eq!(value(&mut world, &one, "SELECT setval('t_id_seq', 80)"), "80");
     assert_eq!(value(&mut world, &two, insert), "81");
@@ -40,20 +43,41 @@ fn setval_takes_effect_on_all_nodes_at_once() {
 }
 
 #[test]
-fn only_the_node_with_the_last_block_takes_its_rest_back() {
-    let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
-    world.init();
-    let one = Remote::of(&mut world);
-    let two = Remote::of(&mut world);
+fn a_calm_sequence_ascends_across_nodes_without_gaps() {
+    let world = &mut start(3, |_| {});
+    let sessions = [1, 2, 3].map(|machine| Puppet::at(world, machine));
+    sessions[0].run(world, "CREATE TABLE t (id serial PRIMARY KEY, v int)");
+    let insert = "INSERT INTO t (v) VALUES (1) RETURNING id";
+    for (id, at) in (1..).zip([0, 1, 1, 2, 0, 2, 1, 0, 0, 1]) {
+        assert_eq!(sessions[at].ask(world, insert), id.to_string());
+    }
+    sessions[0].run(world, "ALTER SEQUENCE t_id_seq CACHE 1");
+    assert_eq!(sessions[2].ask(world, insert), "11");
+
+    // Nodes that reserve at the same time keep no values below those of another one.
+    let mut highest = 11;
+    for _ in 0..6 {
+        sessions.iter().for_each(|session| session.send(world, insert));
+        let ids = sessions.each_ref().map(|session| session.answer(world).parse::<i64>().unwrap());
+        assert!(ids.iter().all(|id| highest < *id), "{ids:?} after {highest}");
+        highest = ids.into_iter().max().unwrap();
+    }
+}
+
+#[test]
+fn a_node_keeps_its_block_while_it_is_busy_or_silent() {
+    let world = &mut start(3, |_| {});
+    lead(world, SYSTEM_SHARD, 1);
+    let [one, two] = [1, 2].map(|machine| Puppet::at(world, machine));
     let next = "SELECT nextval('s')";
-    value(&mut world, &one, "CREATE SEQUENCE s; CREATE SEQUENCE short MAXVALUE 10");
-    assert_eq!(value(&mut world, &one, next), "1");
-    assert_eq!(value(&mut world, &two, next), "65");
-    value(&mut world, &one, "ALTER SEQUENCE s CACHE 1");
-    assert_eq!(value(&mut world, &two, next), "66");
-    assert_eq!(value(&mut world, &one, next), "130");
-    assert_eq!(value(&mut world, &one, "SELECT nextval('short')"), "1");
-    assert_eq!(value(&mut world, &two, "SELECT nextval('short')"), "2");
+    one.run(world, "CREATE SEQUENCE s");
+    assert_eq!(two.ask(world, "SELECT max(nextval('s')) FROM generate_series(1, 40)"), "40");
+    assert_eq!([&one, &two].map(|session| session.ask(world, next)), ["65", "41"]);
+
+    one.run(world, "CREATE SEQUENCE calm");
+    assert_eq!(two.ask(world, "SELECT nextval('calm')"), "1");
+    inject(world, Fault::Partition(vec![n(2)]));
+    assert_eq!(one.ask(world, "SELECT nextval('calm')"), "65");
 }
 
 #[test]

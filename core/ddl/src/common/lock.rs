@@ -20,6 +20,7 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::table_lock::TableLockMode;
+use shardforge_execute::run::Pending;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
@@ -147,12 +148,16 @@ pub(crate) async fn bind_beside_events<D: Lockable>(
         if found.is_empty() {
             return Ok(Vec::new());
         }
-        close(found.iter().cloned().filter_map(D::relation).collect(), mode, context).await?;
-        let mut locked = Vec::with_capacity(found.len());
-        for descriptor in &found {
-            context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
-            locked.extend(rows::lock::<D>(&open.txn, descriptor.key(), wait).await?);
-        }
+        let lock_rows = async {
+            let mut locked = Vec::with_capacity(found.len());
+            for descriptor in &found {
+                context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
+                locked.extend(rows::lock::<D>(&open.txn, descriptor.key(), wait).await?);
+            }
+            Ok(locked)
+        };
+        let relations = found.iter().cloned().filter_map(D::relation).collect();
+        let locked = close(relations, mode, Box::pin(lock_rows), context).await?;
         open.renew_catalog(&context.services).await?;
         let now = find(&*open.catalog().await?)?;
         // Equal tables need no encoding. Others may differ only in the types that the catalog has completed.
@@ -176,12 +181,13 @@ pub(crate) async fn bind_beside_events<D: Lockable>(
     Err(changed_too_often())
 }
 
-/// Begins a schema change, and locks relations in a mode.
-async fn close(
+/// Begins a schema change, and locks relations in a mode. `then` runs after all these locks.
+async fn close<T>(
     relations: Vec<Relation>,
     mode: Option<TableLockMode>,
+    then: Pending<'_, T>,
     context: &ExecContext,
-) -> Result<(), SqlError> {
+) -> Result<T, SqlError> {
     let open = &context.open;
     let wait = context.facts.wait;
     let mut tables = Vec::from_iter(relations.iter().filter_map(|relation| match relation {
@@ -201,7 +207,7 @@ async fn close(
     }
     open.change_catalog()?;
     tables.retain(|table| !open.is_new(table.id));
-    let Some(mode) = mode else { return Ok(()) };
+    let Some(mode) = mode else { return then.await };
 
     // These locks protect no rows, so the timestamp stays.
     for relation in &relations {
@@ -212,22 +218,39 @@ async fn close(
             }
         }
     }
-    if mode < TableLockMode::Share {
-        return Ok(());
+    let mut batches = tables.chunks(shardforge_kv::knob::tables_at_once());
+    let Some(last) = batches.next_back().filter(|_| TableLockMode::Share <= mode) else {
+        return then.await;
+    };
+    for batch in batches {
+        lock_batch(batch, mode, Box::pin(async { Ok(()) }), context).await?;
     }
-    for some in tables.chunks(shardforge_kv::knob::tables_at_once()) {
-        context.tick(LOOKUP_ROWS * (some.len() - 1)).await;
-        open.txn
-            .lock_tables(&Vec::from_iter(some.iter().map(|table| table.id)), mode, wait)
-            .await?;
-        if mode == TableLockMode::AccessExclusive {
-            for table in some {
-                open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
-            }
-            open.txn.follow_catalog().await?;
+    lock_batch(last, mode, then, context).await
+}
+
+/// Locks tables in a mode that excludes writers, and runs `then`.
+async fn lock_batch<T>(
+    tables: &[&TableDescriptor],
+    mode: TableLockMode,
+    then: Pending<'_, T>,
+    context: &ExecContext,
+) -> Result<T, SqlError> {
+    let txn = &context.open.txn;
+    let wait = context.facts.wait;
+    context.tick(LOOKUP_ROWS * (tables.len() - 1)).await;
+    let is_exclusive = mode == TableLockMode::AccessExclusive;
+    let lock_objects = async {
+        for table in tables.iter().filter(|_| is_exclusive) {
+            txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
         }
+        then.await
+    };
+    let ids = Vec::from_iter(tables.iter().map(|table| table.id));
+    let result = txn.lock_tables_beside(&ids, mode, wait, lock_objects).await?;
+    if is_exclusive {
+        txn.follow_catalog().await?;
     }
-    Ok(())
+    Ok(result)
 }
 
 /// Moves the transaction to the newest catalog. Call it after the lock of an object whose dependents matter: their creators have

@@ -358,6 +358,12 @@ knobs! {
     sequence_block: i64 = 64, 1..=16;
     /// A block that is used up within this time is followed by one of twice its size, up to a limit.
     sequence_growth_time: Duration = 100, 1..=5_000;
+    /// A node keeps its block of a sequence after so many draws with less than `sequence_growth_time` between them.
+    sequence_busy_draws: u32 = 32, 1..=64;
+    /// It gives the block up again when it has not drawn for this time.
+    sequence_idle_time: Duration = 1_000, 1..=2_000;
+    /// How long a node waits for the others to return the rest of their blocks.
+    sequence_return_wait: Duration = 50, 1..=50, rounds 2;
     /// The largest block of a sequence.
     sequence_block_max: i64 = 4_096, 1..=128;
     /// For how many sequences a node keeps a block.

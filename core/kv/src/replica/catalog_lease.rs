@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * No lease is valid when the oracle gives a hold for a schema change, or begins a lease epoch.
+//! * No lease is valid when the oracle begins a lease epoch, or when a schema change sends its commit. The node of that change ends its
+//!   own lease when it gets the hold.
 //! * A new leader assumes that each node has just got a lease from its predecessor.
 
 use std::collections::BTreeMap;
@@ -37,9 +38,9 @@ impl CatalogLeases {
         self.ends.insert(node, now + knob::catalog_lease() * 4 / 3);
     }
 
-    /// Whether no node has a lease.
-    pub(super) fn are_over(&self, now: Mono) -> bool {
-        self.ends.values().all(|end| *end <= now)
+    /// Whether no node but `exempt` has a lease.
+    pub(super) fn are_over_but(&self, exempt: NodeId, now: Mono) -> bool {
+        self.ends.iter().all(|(node, end)| *node == exempt || *end <= now)
     }
 
     /// Records a new lease, unless leases are paused. Returns whether the node gets it.
@@ -53,7 +54,7 @@ impl CatalogLeases {
 }
 
 impl Replica {
-    /// Ends all leases. Only a node that does not answer causes a longer wait than one round trip.
+    /// Ends all leases but that of `exempt`, which stays on record. Only a node that does not answer causes a longer wait than one round trip.
     ///
     /// # Errors
     ///
@@ -61,6 +62,7 @@ impl Replica {
     pub(super) async fn revoke_catalog_leases(
         &self,
         term: u64,
+        exempt: Option<NodeId>,
     ) -> Result<LeasePause, ReplicaError> {
         let clock = &self.ports.clock;
         let (pause, ends) = {
@@ -75,9 +77,9 @@ impl Replica {
                 clock.sleep_until(end).await;
             }
         };
-        join_all(ends.into_iter().map(revoke)).await;
+        join_all(ends.into_iter().filter(|(node, _)| Some(*node) != exempt).map(revoke)).await;
         self.still(term)?;
-        self.leader.borrow_mut().catalog_leases.ends.clear();
+        self.leader.borrow_mut().catalog_leases.ends.retain(|node, _| Some(*node) == exempt);
         Ok(pause)
     }
 }

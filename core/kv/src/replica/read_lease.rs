@@ -140,7 +140,7 @@ impl Replica {
         if let Some(began) = later_recall() {
             return Ok(ShardResponse::Granted(began));
         }
-        let _pause = self.revoke_catalog_leases(term).await?;
+        let _pause = self.revoke_catalog_leases(term, None).await?;
         if let Some(began) = later_recall() {
             return Ok(ShardResponse::Granted(began));
         }

@@ -302,6 +302,7 @@ impl Replica {
             RequestBody::Refresh(body) => self.refresh(body).await,
             RequestBody::Ingest(body) => self.ingest(body).await,
             RequestBody::Timestamp(body) => self.timestamps(body).await,
+            RequestBody::HoldAndLock(both) => Box::pin(self.hold_and_lock(&both.0, &both.1)).await,
             RequestBody::Lease(body) => Box::pin(self.lease(body)).await,
             RequestBody::RecallLeases(epoch) => Box::pin(self.end_lease_epoch(*epoch)).await,
             RequestBody::PlaceFence(body) => self.place_fence(body).await,

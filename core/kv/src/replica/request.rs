@@ -268,6 +268,21 @@ pub enum RequestBody {
     RecallLeases(u64),
     /// Ends the catalog leases of the receiving node. Response: `Done`.
     RevokeCatalogLease,
+    /// Gets timestamps with a hold, and then locks a key of the system shard. Response: `Begun`.
+    HoldAndLock(Box<(TimestampBody, GetBody)>),
+    /// Asks the receiving node for the rest of its block of the sequence with this OID. Response: `Returned`.
+    ReturnValues(u32),
+}
+
+/// The values of a sequence that a node has reserved and will not use.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct UnusedValues {
+    /// The last value that it has used.
+    pub drawn: i64,
+    /// The last value of its block.
+    pub last: i64,
+    /// How often the sequence had been set when the block was reserved.
+    pub sets: u32,
 }
 
 /// The reads that a follower serves.
@@ -297,8 +312,10 @@ impl RequestBody {
     pub fn rank(&self) -> RequestRank {
         match self {
             Self::Timestamp(_)
+            | Self::HoldAndLock(_)
             | Self::RecallLeases(_)
             | Self::RevokeCatalogLease
+            | Self::ReturnValues(_)
             | Self::Beat(_)
             | Self::Keep { .. }
             | Self::Release { .. }
@@ -446,6 +463,7 @@ pub struct TimestampBody {
     /// The lowest acceptable timestamp.
     pub at_least: Timestamp,
     /// A transaction that is about to change the catalog. Other requests then wait for a short time.
+    /// Its node must end its own catalog lease when it gets the grant.
     pub hold: Option<TxnId>,
     /// The sender, if it asks for a catalog lease.
     pub lease_for: Option<NodeId>,
@@ -582,7 +600,7 @@ pub enum ShardResponse {
     Oldest(Option<Timestamp>),
     /// To a `Refresh` that has reached its limit without finding a change: the rest of the spans.
     Unsearched(Vec<RefreshSpan>),
-    /// To `BeginAndGet`: the timestamp, and the response to the read if it has succeeded.
+    /// To `BeginAndGet` and `HoldAndLock`: the timestamp, and the response to the read if it has succeeded.
     Begun(Grant, Option<Box<ShardResponse>>),
     /// Keys with their versions, possibly tombstones, and the first key that was not read.
     Block(PackedPairs, Option<Key>),
@@ -606,6 +624,8 @@ pub enum ShardResponse {
     Claimed(Box<ClaimPage>),
     /// To `Lease`: whether it is given.
     Leased(bool),
+    /// To `ReturnValues`. `None` if the node has none, or keeps them.
+    Returned(Option<UnusedValues>),
 }
 
 impl ShardResponse {

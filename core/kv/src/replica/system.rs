@@ -212,7 +212,7 @@ impl Replica {
             self.extend(term, limit).wait().await;
         }
         let _pause = match body.hold {
-            Some(_) => Some(Box::pin(self.revoke_catalog_leases(term)).await?),
+            Some(txn) => Some(Box::pin(self.revoke_catalog_leases(term, Some(txn.node))).await?),
             None => None,
         };
         loop {
@@ -302,6 +302,20 @@ impl Replica {
         };
         let has_lost = self.has_lost_writes(txn);
         Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
+    }
+
+    /// Grants timestamps, and then takes a lock without waiting. So the lock was held during the hold.
+    pub(super) async fn hold_and_lock(
+        &self,
+        timestamps: &TimestampBody,
+        lock: &GetBody,
+    ) -> Result<ShardResponse, ReplicaError> {
+        match self.timestamps(timestamps).await? {
+            ShardResponse::Granted(grant) => {
+                Ok(ShardResponse::Begun(grant, self.get(lock).await.ok().map(Box::new)))
+            }
+            other => Ok(other),
+        }
     }
 
     /// Completes a grant, with the catalog lease that its request asks for. A node that trusts no clock gives none.

@@ -502,7 +502,7 @@ impl Replica {
         }
         let mut leader = self.leader.borrow_mut();
         crate::invariant!(
-            leader.catalog_leases.are_over(self.ports.clock.now().mono),
+            leader.catalog_leases.are_over_but(body.txn.id.node, self.ports.clock.now().mono),
             "the catalog changes during a lease"
         );
         leader.catalog_changes += 1;

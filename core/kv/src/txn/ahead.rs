@@ -6,14 +6,16 @@
 //!
 //! A statement that reads no row of its snapshot keeps the timestamp of the previous one.
 
-use futures_util::future::try_join;
+use futures_util::FutureExt;
 
 use super::error::TxnError;
+use super::oracle::PendingGrant;
 use super::transaction::{Transaction, unexpected};
 use super::types::{Isolation, RowLockMode};
 use crate::replica::request::{
     GetBody, Grant, LockAnswer, LockBody, LockMode, LockTarget, RequestBody, ShardResponse, Wait,
 };
+use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
@@ -40,6 +42,18 @@ pub struct FirstRow {
     pub is_alone: bool,
 }
 
+/// Returns the timestamp of the row that a lock has found. Any other answer depends on the timestamp of the request.
+fn locked_version(response: &ShardResponse) -> Option<Timestamp> {
+    match response {
+        ShardResponse::Locks(answers)
+            if let [LockAnswer::Locked(Some(version), _)] = &answers[..] =>
+        {
+            Some(version.at)
+        }
+        _ => None, // no row is locked
+    }
+}
+
 impl Transaction {
     /// Gets the timestamp of the next statement together with its first row, if this saves a round trip. The next call
     /// must be [`Self::begin_statement`]. The key was computed with this version of the catalog.
@@ -52,12 +66,10 @@ impl Transaction {
         let Route::Hash(hash) = route else { return Ok(()) };
         let cache = self.source.router.cache();
         let shard = cache.map().route_row(index_ref, hash);
-        let needs_timestamp = self.options.isolation == Isolation::ReadCommitted
-            || self.read_timestamp() == Timestamp::ZERO;
         let has_one_leader = cache.leader(shard) == cache.leader(SYSTEM_SHARD);
         let locks_beside = lock != LockMode::None && is_alone && self.follows(catalog_version);
         let has_copy = lock == LockMode::None && self.source.has_copy_of(&key);
-        if !needs_timestamp
+        if !self.needs_timestamp()
             || has_copy
             || self.has_buffered(&key)
             || !(has_one_leader || locks_beside)
@@ -79,18 +91,26 @@ impl Transaction {
         let target =
             if is_held { LockTarget::Key } else { self.first_target(RowLockMode::to_write(lock)) };
         let target = (lock != LockMode::None).then_some(target);
-        let answer = match target {
-            Some(target) if !has_one_leader => {
-                self.lock_beside_timestamp(shard, read, target).await
-            }
-            _ => self.begin_and_get(shard, read, target, catalog_version).await,
-        };
+        if let Some(target) = target.filter(|_| !has_one_leader) {
+            let (grant, response, late_grant) =
+                self.lock_beside_timestamp(shard, read, target).await?;
+            self.begin_ahead(grant, response.map(|locks| (key, (lock, Some(target)), locks)));
+            self.state.borrow_mut().late_grant = late_grant;
+            return Ok(());
+        }
+        let answer = self.begin_and_get(shard, read, target, catalog_version).await;
         let (grant, response) = match answer {
             Err(TxnError::Retired) => return Ok(()), // the statement routes its read itself
             answer => answer?,
         };
         self.begin_ahead(grant, response.map(|response| (key, (lock, target), response)));
         Ok(())
+    }
+
+    /// Whether the next statement gets a new timestamp.
+    pub(super) fn needs_timestamp(&self) -> bool {
+        self.options.isolation == Isolation::ReadCommitted
+            || self.read_timestamp() == Timestamp::ZERO
     }
 
     /// Gets a timestamp and reads at it, in one request. Without a response to the read, the statement must send it itself.
@@ -115,26 +135,38 @@ impl Transaction {
     }
 
     /// Locks a key while the timestamp is requested. Returns the response only if a later request would get the same one.
+    ///
+    /// The statement reads only that row. So if the lock arrives first and a lease confirms the catalog, it runs at the timestamp of
+    /// the row. The result then has the pending grant.
     async fn lock_beside_timestamp(
         &self,
         shard: ShardId,
         read: GetBody,
         target: LockTarget,
-    ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
+    ) -> Result<(Grant, Option<Box<ShardResponse>>, Option<PendingGrant>), TxnError> {
         crate::mark!(LockedBeside, shard);
+        let source = &self.source;
+        let version = self.catalog_version();
+        let mut pending =
+            source.oracle.request_grant(Timestamp::ZERO, source.deadline()).boxed_local();
         let read = GetBody { at: self.read_timestamp(), ..read };
         let read = RequestBody::Lock(LockBody { read, target, held: Vec::new() });
         // After an error the statement sends the read by itself, and can wait for the lock.
-        let lock = async { Ok(self.source.ask(shard, read).await.ok()) };
-        let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline());
-        let (grant, response) = try_join(grant, lock).await?;
-        let is_usable = |response: &ShardResponse| {
-            // Any other answer depends on the timestamp of the request.
-            let ShardResponse::Locks(answers) = response else { return false };
-            grant.catalog_version == self.catalog_version()
-                && matches!(&answers[..], [LockAnswer::Locked(Some(version), _)] if version.at <= grant.first)
+        let response = source.ask(shard, read).await.ok().map(Box::new);
+        let written_at = response.as_deref().and_then(locked_version);
+        let grant = match ((&mut pending).now_or_never(), written_at) {
+            (Some(granted), _) => granted?,
+            (None, Some(written_at)) if written_at != OWN_VERSION && self.follows(version) => {
+                let at = written_at.max(self.read_timestamp());
+                let state = &mut *self.state.borrow_mut();
+                state.locked_floor = state.locked_floor.max(at);
+                return Ok((Grant::derived(at, version), response, Some(pending)));
+            }
+            (None, _) => pending.await?,
         };
-        Ok((grant, response.filter(is_usable).map(Box::new)))
+        let is_usable =
+            grant.catalog_version == version && written_at.is_some_and(|at| at <= grant.first);
+        Ok((grant, response.filter(|_| is_usable), None))
     }
 
     /// Lets the next statement keep the present timestamp, if it would get a new one. It must read no row of its snapshot,

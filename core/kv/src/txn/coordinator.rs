@@ -13,10 +13,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, try_join_all};
+use futures_util::future::try_join_all;
 
 use super::buffer::Share;
 use super::error::{READ_CHANGED, TxnError};
+use super::oracle::PendingGrant;
 use super::references::Purpose;
 use super::router::{Repeat, SendError};
 use crate::knob;
@@ -40,9 +41,6 @@ use shardforge_base::work;
 
 /// After a push, commits request a spare timestamp for the time of so many round trips to the oracle.
 const SPARE_GRANT_ROUND_TRIPS: u32 = 50;
-
-/// A timestamp that is on its way.
-type SpareGrant = LocalBoxFuture<'static, Result<Grant, TxnError>>;
 
 /// A commit in progress.
 struct Attempt {
@@ -171,6 +169,7 @@ impl Transaction {
             // The intents of an earlier attempt may still be there, so this one needs another timestamp.
             if !state.commit_shards.is_empty() || self.has_old_timestamp(state) {
                 state.locked_floor = state.locked_floor.max(state.at);
+                state.late_grant = None;
             }
             state.commit_shards = shares.iter().map(|share| share.shard).collect();
             state.lock_shards.extend(&state.commit_shards);
@@ -268,7 +267,7 @@ impl Transaction {
     }
 
     /// Requests the timestamp for a second attempt beside the first one, if a reader has lately pushed a commit of this cell.
-    fn request_spare_grant(&self, attempt: &Attempt, now: Mono) -> Option<SpareGrant> {
+    fn request_spare_grant(&self, attempt: &Attempt, now: Mono) -> Option<PendingGrant> {
         let is_useful = now < self.source.expects_pushes_until.get()
             && attempt.previous.is_none()
             && !attempt.catalog
@@ -283,7 +282,7 @@ impl Transaction {
         &self,
         floor: Timestamp,
         attempt: &Attempt,
-        spare: Option<SpareGrant>,
+        spare: Option<PendingGrant>,
     ) -> Result<Timestamp, TxnError> {
         let now = self.source.router.clock().now().mono;
         self.source
@@ -470,20 +469,31 @@ impl Transaction {
         self.delay_readers().await?;
         let oracle = &self.source.oracle;
         let deadline = self.commit_deadline();
-        let grant = if catalog || 1 < count {
-            oracle
-                .grant_last(
-                    TimestampBody { count, at_least: floor, hold, lease_for: None },
-                    deadline,
-                )
-                .await?
-        } else {
-            oracle.grant(floor, deadline).await?
-        };
-        if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
+        if !catalog && count <= 1 {
+            let grant = match self.late_grant(floor).await {
+                Some(grant) => grant,
+                None => oracle.grant(floor, deadline).await?,
+            };
+            return self.check_commit_grant(grant).await;
+        }
+        let body = TimestampBody { count, at_least: floor, hold, lease_for: None };
+        let lock = self.definitions_check().filter(|_| catalog);
+        let (grant, locked) = Box::pin(oracle.grant_last(body, lock, deadline)).await?;
+        if catalog && !Box::pin(self.definitions_hold(&grant, locked.as_deref())).await? {
             return Err(TxnError::Serialization(super::table::CATALOG_CHANGED));
         }
         self.check_commit_grant(grant).await
+    }
+
+    /// Awaits the grant of the last statement, and returns it if it reaches `floor`. A spill and the change log need one that
+    /// follows their own steps.
+    async fn late_grant(&self, floor: Timestamp) -> Option<Grant> {
+        let pending = {
+            let state = &mut *self.state.borrow_mut();
+            let is_plain = state.journal.is_none() && state.spill.shards.is_empty();
+            state.late_grant.take().filter(|_| is_plain)?
+        };
+        pending.await.ok().filter(|grant| floor <= grant.first)
     }
 
     /// Returns the timestamp of a grant if all reads are valid at it.

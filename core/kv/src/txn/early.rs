@@ -2,7 +2,7 @@
 //!
 //! The statement reads at the newest timestamp that its cell has seen. A leader serves such a read only if its keys have no later
 //! write. So the snapshot contains each commit that was acknowledged before the statement began. The grant then confirms the
-//! catalog, or for a query the catalog lease. Otherwise the statement is *outdated*, and its session runs it again with the granted timestamp.
+//! catalog, or the catalog lease if that is faster. Otherwise the statement is *outdated*, and its session runs it again with the granted timestamp.
 //!
 //! # Invariants
 //!
@@ -10,9 +10,9 @@
 //! * No transaction commits at an early timestamp, because several statements share it.
 
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
 
 use super::error::TxnError;
+use super::oracle::PendingGrant;
 use super::transaction::{State, Transaction};
 use super::types::Isolation;
 use crate::knob;
@@ -23,7 +23,7 @@ use shardforge_base::timestamp::Timestamp;
 pub(super) struct EarlyStatement {
     /// Its timestamp, and the catalog version that it assumes.
     assumed: Grant,
-    grant: LocalBoxFuture<'static, Result<Grant, TxnError>>,
+    grant: PendingGrant,
     requests: usize,
     /// Whether it has read a copy of a table. The grant must then show the assumed lease epoch.
     has_read_copy: bool,
@@ -99,7 +99,8 @@ impl Transaction {
     }
 
     /// Waits for the grant of an early statement, and moves the transaction to it. `is_query` means that the statement has not
-    /// locked or written. It then keeps its timestamp if the lease confirms it first.
+    /// locked or written. It then keeps its timestamp if the lease confirms it first. So does each statement after the first
+    /// grant of its transaction.
     ///
     /// # Errors
     ///
@@ -113,11 +114,13 @@ impl Transaction {
         async move {
             let Some(mut early) = early else { return Ok(EarlyOutcome::Confirmed) };
             let oracle = &self.source.oracle;
+            let may_keep = is_query || !self.state.borrow().is_start_assumed;
             let grant = match (&mut early.grant).now_or_never() {
                 Some(granted) => granted?,
-                None if is_query && oracle.has_lease() && early.holds_at(oracle.newest()) => {
+                None if may_keep && oracle.has_lease() && early.holds_at(oracle.newest()) => {
                     crate::mark!(LeaseConfirmed);
                     self.begin_at(Grant::derived(self.read_timestamp(), self.catalog_version()));
+                    self.state.borrow_mut().late_grant = Some(early.grant);
                     return Ok(EarlyOutcome::Confirmed);
                 }
                 None => (&mut early.grant).await?,

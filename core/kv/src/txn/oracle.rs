@@ -18,13 +18,15 @@ use super::router::{Repeat, Router, SendError};
 use super::source::NodeTransactions;
 use crate::knob;
 use crate::replica::ports::OtherShards;
-use crate::replica::request::{Grant, RequestBody, ShardResponse, TimestampBody};
+use crate::replica::request::{GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
 use crate::step::channel::oneshot;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
 type Granted = Result<Grant, TxnError>;
+/// A timestamp that is on its way.
+pub(super) type PendingGrant = LocalBoxFuture<'static, Granted>;
 /// Waiting callers, each with its lowest acceptable timestamp.
 type Waiting = Vec<(Timestamp, oneshot::Sender<Granted>)>;
 
@@ -154,34 +156,53 @@ impl OracleClient {
     }
 
     /// Returns the last of some consecutive timestamps. With `hold` the oracle then delays other requests for a short time, so
-    /// that a transaction that changes the catalog can commit at the newest timestamp.
+    /// that a transaction that changes the catalog can commit at the newest timestamp. The oracle's shard then tries `lock`, and
+    /// the result has that response if it has succeeded.
     ///
     /// # Errors
     ///
     /// [`TxnError::Unavailable`] if there is none at the deadline.
-    pub async fn grant_last(&self, body: TimestampBody, deadline: Mono) -> Granted {
+    pub async fn grant_last(
+        &self,
+        body: TimestampBody,
+        lock: Option<GetBody>,
+        deadline: Mono,
+    ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
         let others = u64::from(body.count.saturating_sub(1));
-        let grant = self.request(body, deadline).await?;
-        Ok(Grant { first: Timestamp(grant.first.0 + others), ..grant })
+        let (grant, locked) = self.request(body, lock, deadline).await?;
+        if body.hold.is_some() {
+            self.common.revocations.add(1);
+        }
+        Ok((Grant { first: Timestamp(grant.first.0 + others), ..grant }, locked))
     }
 
-    async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {
+    async fn request(
+        &self,
+        body: TimestampBody,
+        lock: Option<GetBody>,
+        deadline: Mono,
+    ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
         let others = u64::from(body.count.saturating_sub(1));
         let asked = self.asked_now();
-        let body =
-            RequestBody::Timestamp(TimestampBody { lease_for: self.lease_for(asked), ..body });
-        match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
-            Ok(ShardResponse::Granted(grant)) => {
-                let last = Timestamp(grant.first.0 + others);
-                self.lease_epoch.update(|known| known.max((grant.lease_epoch, last)));
-                Ok(self.noted(grant, asked))
-            }
-            Ok(_) => Err(TxnError::Unavailable(
-                "unexpected response from the timestamp oracle".to_owned(),
-            )),
-            Err(SendError::Refused(error)) => Err(TxnError::from_refusal(error)),
-            Err(SendError::Unavailable | SendError::Lost) => Err(unavailable()),
-        }
+        let body = TimestampBody { lease_for: self.lease_for(asked), ..body };
+        let body = match lock {
+            Some(lock) => RequestBody::HoldAndLock(Box::new((body, lock))),
+            None => RequestBody::Timestamp(body),
+        };
+        let (grant, locked) =
+            match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
+                Ok(ShardResponse::Granted(grant)) => (grant, None),
+                Ok(ShardResponse::Begun(grant, locked)) => (grant, locked),
+                Ok(_) => {
+                    let what = "unexpected response from the timestamp oracle";
+                    return Err(TxnError::Unavailable(what.to_owned()));
+                }
+                Err(SendError::Refused(error)) => return Err(TxnError::from_refusal(error)),
+                Err(SendError::Unavailable | SendError::Lost) => return Err(unavailable()),
+            };
+        let last = Timestamp(grant.first.0 + others);
+        self.lease_epoch.update(|known| known.max((grant.lease_epoch, last)));
+        Ok((self.noted(grant, asked), locked))
     }
 
     /// Sends requests after a pause, until no caller waits.
@@ -204,9 +225,8 @@ impl OracleClient {
             let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
             let at_least = batch.iter().map(|(floor, _)| *floor).max().unwrap_or_default();
             let deadline = self.router.clock().now().mono + knob::timestamp_timeout();
-            let granted = self
-                .request(TimestampBody { count, at_least, ..TimestampBody::ONE }, deadline)
-                .await;
+            let body = TimestampBody { count, at_least, ..TimestampBody::ONE };
+            let granted = self.request(body, None, deadline).await.map(|(grant, _)| grant);
             for (number, (_, sender)) in (0u64..).zip(batch) {
                 let numbered =
                     |grant: Grant| Grant { first: Timestamp(grant.first.0 + number), ..grant };

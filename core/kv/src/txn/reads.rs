@@ -231,6 +231,8 @@ pub(super) struct LockedTables {
 /// The lock that a transaction takes before its first schema change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DefinitionLock {
+    /// The timestamp and the catalog version of the last hold that the commit has got.
+    pub(super) held: Option<(Timestamp, u64)>,
     /// The only version of the catalog into which the transaction may commit.
     pub(super) required: Option<u64>,
     pub(super) token: LockToken,

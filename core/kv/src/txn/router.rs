@@ -268,6 +268,15 @@ impl Router {
         }
     }
 
+    /// Sends a request once to each other node that may run transactions. Returns the responses that arrive in time.
+    pub(super) async fn ask_peers(&self, body: RequestBody, wait: Duration) -> Vec<ShardResponse> {
+        let request = Rc::new(request_to(SYSTEM_SHARD, body));
+        let peers = self.calls.nodes().into_iter().filter(|node| *node != self.node);
+        let calls =
+            peers.map(|node| self.clock.timeout(wait, self.calls.call(node, Rc::clone(&request))));
+        futures_util::future::join_all(calls).await.into_iter().flatten().flatten().collect()
+    }
+
     /// Sends a request to all nodes that may run transactions, and returns their responses. Repeats it until each node answers.
     pub(super) async fn ask_nodes(&self, body: RequestBody) -> Vec<ShardResponse> {
         let request = Rc::new(request_to(SYSTEM_SHARD, body));

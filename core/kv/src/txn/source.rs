@@ -22,7 +22,7 @@ use super::types::TxnOptions;
 use super::uses::TableUses;
 use super::window::WriteWindow;
 use crate::knob;
-use crate::replica::request::{CloseBody, RequestBody, SettleBody, ShardResponse};
+use crate::replica::request::{CloseBody, RequestBody, SettleBody, ShardResponse, UnusedValues};
 use crate::step::cells::CellLinks;
 use shardforge_base::id::{Incarnation, NodeId, STORAGE_CELL, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::limit;
@@ -350,6 +350,17 @@ impl TxnSource {
         if self.is_oracle_on_peer() {
             self.oracle.keep_lease();
         }
+    }
+
+    /// Asks the other nodes to give up their blocks of a sequence. Returns the values of those that do so in time.
+    pub async fn recall_values(&self, sequence: u32) -> Vec<UnusedValues> {
+        let body = RequestBody::ReturnValues(sequence);
+        let responses = self.router.ask_peers(body, knob::sequence_return_wait()).await;
+        let returned = |response| match response {
+            ShardResponse::Returned(unused) => unused,
+            _ => None, // the node has no sessions yet
+        };
+        responses.into_iter().filter_map(returned).collect()
     }
 
     /// Ends the catalog leases of all cells, including those that are on their way.

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join, try_join_all};
 
 use super::error::TxnError;
 use super::reads::{DefinitionLock, LockedTable, LockedTables, Reads};
@@ -196,18 +196,43 @@ impl Transaction {
         mode: TableLockMode,
         wait: LockWait,
     ) -> Result<(), TxnError> {
-        for table in all {
+        self.lock_tables_beside(all, mode, wait, async { Ok(()) }).await
+    }
+
+    /// As [`Self::lock_tables`]. `beside` runs after the last lock, and shares the round trips of the remaining steps.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::lock_tables`] and of `beside`.
+    pub async fn lock_tables_beside<T, E: From<TxnError>>(
+        &self,
+        all: &[TableId],
+        mode: TableLockMode,
+        wait: LockWait,
+        beside: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let Some((last, earlier)) = all.split_last() else { return beside.await };
+        for table in earlier {
             self.take_table_lock(*table, mode, wait).await?;
             self.await_prepared(*table, wait).await?;
         }
-        self.advance(self.read_timestamp()).await?;
+        self.take_table_lock(*last, mode, wait).await?;
+        let later_grant = async {
+            self.await_prepared(*last, wait).await?;
+            let floor = self.read_timestamp().next();
+            Ok(self.source.oracle.grant(floor, self.source.deadline()).await?)
+        };
+        let (grant, result) = try_join(later_grant, beside).await?;
+        if self.read_timestamp() < grant.first && self.may_advance() {
+            self.advance_to(grant).await?;
+        }
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
         let mut new = BTreeSet::from_iter(all);
         for known in &*tables {
             new.remove(&known.table);
         }
         tables.extend(new.into_iter().map(|&table| LockedTable { table, is_fenced: false }));
-        Ok(())
+        Ok(result)
     }
 
     /// Locks a table, a view or a sequence at the system shard until the transaction ends. The timestamp stays.
@@ -300,10 +325,50 @@ impl Transaction {
         if self.state.borrow().locked_tables.definitions.is_none() {
             let from = self.timestamp().await?;
             let token = self.common_lock(LockMode::Shared, self.lock_wait.get()).await?;
-            self.state.borrow_mut().locked_tables.definitions =
-                Some(Box::new(DefinitionLock { required: None, token, from, spans }));
+            self.note_definitions(token, from, spans);
         }
         Ok(())
+    }
+
+    /// As [`Self::begin_definitions`], beside the request for the timestamp of the statement. The next call must be
+    /// [`Self::begin_statement`]. It does nothing if that statement needs no timestamp.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unavailable`] if the oracle does not answer.
+    pub async fn begin_definitions_ahead(
+        &self,
+        spans: fn() -> Vec<(IndexRef, Span)>,
+    ) -> Result<(), TxnError> {
+        let source = &self.source;
+        if !self.needs_timestamp()
+            || self.options.read_only
+            || self.state.borrow().locked_tables.definitions.is_some()
+        {
+            return Ok(());
+        }
+        self.active()?;
+        source.read_times.begin(self.id);
+        let key = object_lock_key(NO_OBJECT);
+        let lock = self.lock_at(source.oracle.newest().first, key, LockMode::Shared, LockWait::No);
+        let (grant, token) =
+            join(source.oracle.grant(Timestamp::ZERO, source.deadline()), lock).await;
+        self.begin_ahead(grant?, None);
+        // After a failure the statement asks again, and can wait.
+        if let Ok(token) = token {
+            self.note_definitions(token, self.read_timestamp(), spans);
+        }
+        Ok(())
+    }
+
+    fn note_definitions(
+        &self,
+        token: LockToken,
+        from: Timestamp,
+        spans: fn() -> Vec<(IndexRef, Span)>,
+    ) {
+        let lock = DefinitionLock { required: None, held: None, token, from, spans };
+        self.state.borrow_mut().locked_tables.definitions = Some(Box::new(lock));
     }
 
     /// Lets the schema changes so far commit only if the catalog still has this version.
@@ -313,14 +378,38 @@ impl Transaction {
         }
     }
 
-    /// Whether the schema changes have kept their locks until a grant, or no other one has run up to it.
-    pub(super) async fn definitions_hold(&self, grant: &Grant) -> Result<bool, TxnError> {
-        let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
-        let Some(first) = first else { return Ok(true) };
+    /// Returns the request that shows whether the schema changes have kept their locks, if there are any.
+    pub(super) fn definitions_check(&self) -> Option<GetBody> {
+        self.state.borrow().locked_tables.definitions.as_ref()?;
+        let key = object_lock_key(NO_OBJECT);
+        Some(self.key_lock(self.read_timestamp(), key, LockMode::Shared, Wait::No))
+    }
+
+    /// Returns the catalog version that a commit at `at` has replaced, if the transaction has committed a schema change there.
+    pub fn replaced_catalog_version(&self, at: Timestamp) -> Option<u64> {
+        let held = self.state.borrow().locked_tables.definitions.as_ref()?.held?;
+        (held.0 == at).then_some(held.1)
+    }
+
+    /// Whether the schema changes have kept their locks until a grant, or no other one has run up to it. `checked` is the
+    /// response to [`Self::definitions_check`] from after the grant.
+    pub(super) async fn definitions_hold(
+        &self,
+        grant: &Grant,
+        checked: Option<&ShardResponse>,
+    ) -> Result<bool, TxnError> {
+        let first = match &mut self.state.borrow_mut().locked_tables.definitions {
+            Some(first) => {
+                first.held = Some((grant.first, grant.catalog_version));
+                **first
+            }
+            None => return Ok(true),
+        };
         if first.required.is_some_and(|required| required != grant.catalog_version) {
             return Ok(false);
         }
-        if self.try_common_lock(LockMode::Shared).await? == Some(first.token) {
+        if matches!(checked, Some(ShardResponse::Versions { tokens, .. }) if tokens[..] == [first.token])
+        {
             return Ok(true);
         }
         // Another schema change may have taken the lost locks, and relies on them.
@@ -466,21 +555,7 @@ impl Transaction {
         lock: LockMode,
         wait: LockWait,
     ) -> Result<LockToken, TxnError> {
-        let txn = self.as_ref();
-        let keys = vec![key];
-        let body = |wait| {
-            let index_ref = TABLE_LOCKS;
-            let keys = keys.clone();
-            RequestBody::Get(GetBody {
-                txn,
-                index_ref,
-                keys,
-                at,
-                last_batch: Timestamp::MAX,
-                lock,
-                wait,
-            })
-        };
+        let body = |wait| RequestBody::Get(self.key_lock(at, key.clone(), lock, wait));
         match self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await? {
             ShardResponse::Versions { tokens, .. } if tokens.len() == 1 => {
                 self.state.borrow_mut().savepoints.note_token(SYSTEM_SHARD, tokens[0]);
@@ -488,6 +563,12 @@ impl Transaction {
             }
             other => Err(unexpected(&other)),
         }
+    }
+
+    fn key_lock(&self, at: Timestamp, key: Key, lock: LockMode, wait: Wait) -> GetBody {
+        let txn = self.as_ref();
+        let last_batch = Timestamp::MAX;
+        GetBody { txn, index_ref: TABLE_LOCKS, keys: vec![key], at, last_batch, lock, wait }
     }
 
     /// Waits for the end of the transactions that have locked a table now. Takes no lock, so no transaction waits for this one.

@@ -25,6 +25,7 @@ use super::early::EarlyStatement;
 use super::edits::RowEdit;
 use super::error::{READ_CHANGED, TxnError};
 use super::merged_scan::ScanCursor;
+use super::oracle::PendingGrant;
 use super::reads::{LockedTables, Reads};
 use super::references::Purpose;
 use super::router::Repeat;
@@ -179,6 +180,8 @@ pub(super) struct State {
     pub(super) ahead: Option<Box<ReadAhead>>,
     /// Set while a statement runs before its timestamp has arrived.
     pub(super) early: Option<Box<EarlyStatement>>,
+    /// The timestamp that the last statement has requested and not awaited. The commit can use it.
+    pub(super) late_grant: Option<PendingGrant>,
     /// Whether `start` is the timestamp of an early statement.
     pub(super) is_start_assumed: bool,
     /// Of unfinished scans over several shards, the newest one first.
@@ -367,6 +370,7 @@ impl Transaction {
         state.granted_at = self.source.router.clock().now().mono;
         state.catalog_version = grant.catalog_version;
         state.ahead = None;
+        state.late_grant = None;
         let State { locked_tables, reads, .. } = &mut *state;
         locked_tables.keep(reads);
         reads.clear();
@@ -403,12 +407,20 @@ impl Transaction {
 
     /// Moves the transaction to a new timestamp above `floor`, after checking that all earlier reads are valid there.
     pub(super) async fn advance(&self, floor: Timestamp) -> Result<Timestamp, TxnError> {
-        if self.options.read_only && self.options.isolation != Isolation::ReadCommitted {
-            // Its reads are not recorded, so they cannot be checked. The old state remains readable.
+        if !self.may_advance() {
             return Ok(self.read_timestamp());
         }
-        let deadline = self.source.deadline();
-        let grant = self.source.oracle.grant(floor.next(), deadline).await?;
+        let grant = self.source.oracle.grant(floor.next(), self.source.deadline()).await?;
+        self.advance_to(grant).await
+    }
+
+    /// Whether the reads can be checked at a later timestamp. Those of a read-only snapshot are not recorded, and it remains readable.
+    pub(super) fn may_advance(&self) -> bool {
+        !self.options.read_only || self.options.isolation == Isolation::ReadCommitted
+    }
+
+    /// As [`Self::advance`], with a grant above the transaction's timestamp.
+    pub(super) async fn advance_to(&self, grant: Grant) -> Result<Timestamp, TxnError> {
         if grant.catalog_version != self.catalog_version() {
             Box::pin(self.check_read_tables(grant)).await?;
         }

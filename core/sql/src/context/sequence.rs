@@ -98,12 +98,12 @@ async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) ->
     let numbers = &services.common.numbers;
     let drawn = open.draw_restarted(sequence.oid).transpose()?;
     let repeated = drawn.is_none().then(|| open.volatile.draw_again(sequence.oid)).flatten();
-    let value = match drawn.or(repeated).or_else(|| numbers.try_sequence(sequence)) {
+    let now = || services.clock.now().mono;
+    let value = match drawn.or(repeated).or_else(|| numbers.try_sequence(sequence, now())) {
         Some(value) => value,
         None => {
             context.begin_wait().await;
             let version = context.catalog()?.version();
-            let now = || services.clock.now().mono;
             Box::pin(numbers.refill(&services.source, sequence, version, now)).await?
         }
     };

@@ -477,7 +477,7 @@ impl OpenTransaction {
 
         // Commit. A transaction that has not begun has nothing to write.
         let result = match self.has_begun() {
-            true => self.write_and_commit().await,
+            true => self.write_and_commit(services).await,
             false => self.txn.rollback().await,
         };
 
@@ -507,14 +507,27 @@ impl OpenTransaction {
         self.forget_numbers(services);
     }
 
-    async fn write_and_commit(&self) -> Result<(), TxnError> {
+    async fn write_and_commit(&self, services: &Services) -> Result<(), TxnError> {
         for sequence in self.restarted.take().into_values() {
             if let Err(failure) = sequence.write(&self.txn).await {
                 self.roll_back().await;
                 return Err(failure);
             }
         }
+        if self.changed_catalog.get() && services.source.is_oracle_on_peer() {
+            return Box::pin(self.commit_definitions(services)).await;
+        }
         self.txn.commit().await.map(|_| ())
+    }
+
+    /// Commits, and caches the new catalog. The next statement then needs no request for it.
+    async fn commit_definitions(&self, services: &Services) -> Result<(), TxnError> {
+        let changes = crate::store::load::own_changes(&self.txn);
+        let at = self.txn.commit().await?;
+        if let Some(replaced) = self.txn.replaced_catalog_version(at) {
+            services.catalog.adopt(replaced, at, changes).await;
+        }
+        Ok(())
     }
 
     /// Rolls the transaction back. If shards refuse descriptors because of its schema changes, it publishes the old

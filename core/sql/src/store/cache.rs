@@ -8,6 +8,8 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::store::load::load_catalog;
 use shardforge_base::id::TableId;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::step::ambient::pause_if_spent;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::ports::TableDefinitions;
 use shardforge_kv::txn::source::TxnSource;
@@ -15,6 +17,7 @@ use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, TxnOptions};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::update::RowChanges;
 
 /// Holds the newest snapshot that was read.
 #[derive(Debug, Default)]
@@ -88,6 +91,18 @@ impl CatalogCache {
         {
             // Ignore a failure. A stale read can do with the cached snapshot, and any other statement fails later.
             let _ = Box::pin(self.refresh(source)).await;
+        }
+    }
+
+    /// Caches the result of a schema change that this cell has committed at `at`, if it has the version that was replaced.
+    pub async fn adopt(&self, replaced: u64, at: Timestamp, changes: RowChanges) {
+        let Some(before) = self.at(replaced) else { return };
+        let before = Catalog::clone(&before);
+        // After a failure the next statement reads the rows, and reports the error.
+        if let Ok(after) =
+            before.changed(replaced + 1, at, changes, Vec::new(), pause_if_spent).await
+        {
+            self.offer(&Rc::new(after));
         }
     }
 

@@ -26,7 +26,34 @@ pub async fn load_catalog(
     other: Option<&Catalog>,
 ) -> Result<Catalog, TxnError> {
     let other = other.cloned().unwrap_or_default();
-    let (changes, uncommitted) = changes(other.source(), txn).await?;
+    let written = txn.catalog_writes_since(other.source().at).await?;
+    update(other, written, version, txn).await
+}
+
+/// As [`load_catalog`]. `earlier` is a catalog that this transaction has loaded. With the same version, only own rows differ.
+///
+/// # Errors
+///
+/// As [`load_catalog`].
+pub async fn reload_catalog(
+    txn: &Transaction,
+    earlier: Option<&Catalog>,
+) -> Result<Catalog, TxnError> {
+    let version = txn.catalog_version();
+    match earlier.filter(|earlier| earlier.version() == version) {
+        Some(earlier) => update(earlier.clone(), Some(Vec::new()), version, txn).await,
+        None => load_catalog(txn, version, earlier).await,
+    }
+}
+
+/// Brings a catalog to the transaction's timestamp. `written` are the keys that commits in between may have changed.
+async fn update(
+    other: Catalog,
+    written: Option<Vec<Key>>,
+    version: u64,
+    txn: &Transaction,
+) -> Result<Catalog, TxnError> {
+    let (changes, uncommitted) = changes(other.source(), written, txn).await?;
     let at = txn.read_timestamp();
     other.changed(version, at, changes, uncommitted, pause_if_spent).await.map_err(rows::corrupted)
 }
@@ -34,10 +61,11 @@ pub async fn load_catalog(
 /// Returns the rows that a transaction reads differently, and all that it has written.
 async fn changes(
     source: &CatalogRows,
+    written: Option<Vec<Key>>,
     txn: &Transaction,
 ) -> Result<(RowChanges, Vec<RowId>), TxnError> {
     let uncommitted_changes = own_changes(txn);
-    let spans: Vec<(usize, Span)> = match txn.catalog_writes_since(source.at).await? {
+    let spans: Vec<(usize, Span)> = match written {
         Some(keys) => {
             let table_of =
                 |key: &Key| TABLES.iter().position(|table| table.span().contains(&key.0));

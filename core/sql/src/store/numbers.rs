@@ -3,11 +3,14 @@
 //! A node reserves a block of numbers in a separate transaction and then uses them one by one. Nothing is
 //! rolled back: an aborted statement, a dropped session or a crash leaves a gap, as in PostgreSQL.
 //!
+//! Before a node reserves a block, the others return the rest of theirs unless they are busy with the sequence. So the values of a
+//! calm sequence ascend across nodes. See `docs/decisions/1470-ordered-sequences.md`.
+//!
 //! `setval` changes the sequence's descriptor, and with it the catalog's version. So every node sees with its
 //! next statement that its block is out of date. So does ALTER SEQUENCE. If the sequence still stands at the end of
 //! that block, the node continues after the last value that it has used.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
@@ -22,6 +25,7 @@ use shardforge_base::limit;
 use shardforge_base::sync::ShortLock;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
+use shardforge_kv::replica::request::UnusedValues;
 use shardforge_kv::step::node_mutex::NodeMutex;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::error::from_failure;
@@ -43,6 +47,31 @@ pub struct Numbers {
     sequences: ShortLock<BTreeMap<u32, Block>>,
     /// The sequences whose next block is being reserved. Further sessions wait for it.
     refills: ShortLock<BTreeMap<u32, Weak<NodeMutex<()>>>>,
+    /// Those of them that another node has asked for since this one has locked their row.
+    recalled: ShortLock<BTreeSet<u32>>,
+}
+
+/// How busy a node is with a sequence.
+#[derive(Clone, Copy, Debug, Default)]
+struct Demand {
+    /// Each draw that follows another one quickly adds one. Any other draw halves it.
+    quick_draws: u32,
+    last_draw: Mono,
+}
+
+impl Demand {
+    fn note_draw(&mut self, now: Mono) {
+        self.quick_draws = match now.since(self.last_draw) < knob::sequence_growth_time() {
+            true => (self.quick_draws + 1).min(2 * knob::sequence_busy_draws()),
+            false => self.quick_draws / 2,
+        };
+        self.last_draw = now;
+    }
+
+    fn is_high(self, now: Mono) -> bool {
+        knob::sequence_busy_draws() <= self.quick_draws
+            && now.since(self.last_draw) < knob::sequence_idle_time()
+    }
 }
 
 /// Reserved values: `next`, `next + increment` and so on, `left` in number.
@@ -58,6 +87,8 @@ struct Block {
     sets: u32,
     /// Its first size, and the time at which it was reserved.
     reserved: (i64, Mono),
+    /// It continues that of the earlier blocks.
+    demand: Demand,
 }
 
 impl Block {
@@ -66,6 +97,17 @@ impl Block {
         sequence.sets <= self.sets
             && sequence.increment == self.increment
             && (sequence.min..=sequence.max).contains(&self.next)
+    }
+
+    fn unused(&self) -> UnusedValues {
+        UnusedValues { drawn: self.drawn, last: self.last, sets: self.sets }
+    }
+
+    /// Ends the block after the value that was drawn last, and returns the rest.
+    fn cut(&mut self) -> UnusedValues {
+        let unused = self.unused();
+        (self.left, self.last) = (0, self.drawn);
+        unused
     }
 
     fn draw(&mut self) -> i64 {
@@ -113,10 +155,15 @@ impl Position {
         Self { value: block.last, is_called: true, block: Some(block.sets) }
     }
 
-    /// Returns the position without the unused values of a block, if that is the last one of the sequence.
-    fn without_unused(self, block: Option<&Block>) -> Self {
-        let last = block.filter(|block| self == Self::after(block));
-        last.map_or(self, |block| Self::new(block.drawn, true))
+    /// Whether these values are the last ones that were reserved.
+    fn ends(self, unused: &UnusedValues) -> bool {
+        self == Self { value: unused.last, is_called: true, block: Some(unused.sets) }
+    }
+
+    /// Returns the position without the unused values of the last block, if they are among these.
+    fn without_unused(self, all: impl IntoIterator<Item = UnusedValues>) -> Self {
+        let last = all.into_iter().find(|unused| self.ends(unused));
+        last.map_or(self, |unused| Self::new(unused.drawn, true))
     }
 
     /// Returns the next value, or `None` if it is outside of the bounds.
@@ -176,10 +223,22 @@ impl Numbers {
 
     /// Returns the next value of a sequence. Returns `None` if the block is used up, or if the sequence was
     /// set after the block was reserved; call [`Numbers::refill`] then.
-    pub fn try_sequence(&self, sequence: &SequenceDescriptor) -> Option<i64> {
+    pub fn try_sequence(&self, sequence: &SequenceDescriptor, now: Mono) -> Option<i64> {
         let mut sequences = self.sequences.lock();
         let fresh = |block: &&mut Block| 0 < block.left && block.serves(sequence);
-        sequences.get_mut(&sequence.oid).filter(fresh).map(Block::draw)
+        let block = sequences.get_mut(&sequence.oid).filter(fresh)?;
+        block.demand.note_draw(now);
+        Some(block.draw())
+    }
+
+    /// Gives up the rest of a block for another node, unless this one is busy with the sequence.
+    pub fn surrender(&self, sequence: u32, now: Mono) -> Option<UnusedValues> {
+        if self.refills.lock().get(&sequence).is_some_and(|turns| 0 < turns.strong_count()) {
+            self.recalled.lock().insert(sequence);
+        }
+        let mut sequences = self.sequences.lock();
+        let is_spare = |block: &&mut Block| 0 < block.left && !block.demand.is_high(now);
+        sequences.get_mut(&sequence).filter(is_spare).map(Block::cut)
     }
 
     /// Lets a block return an unused value again, if that is the last one that was drawn from it.
@@ -208,28 +267,21 @@ impl Numbers {
     ) -> Result<i64, SqlError> {
         let turns = self.turns(sequence.oid);
         let _turn = turns.lock(&source.cells).await;
-        if let Some(value) = self.try_sequence(sequence) {
+        if let Some(value) = self.try_sequence(sequence, now()) {
             return Ok(value);
         }
-        let count =
-            match self.sequences.lock().get(&sequence.oid).filter(|last| last.serves(sequence)) {
-                Some(Block { reserved: (size, at), .. })
-                    if now().since(*at) < knob::sequence_growth_time() =>
-                {
-                    size.saturating_mul(2)
-                }
-                _ => knob::sequence_block(),
-            };
-        // The gaps must not use up a short sequence.
-        let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
-        let count = count
-            .min((values >> 16).cast_signed())
-            .clamp(knob::sequence_block(), knob::sequence_block_max())
-            .min((values / 512 + 1).cast_signed());
+        let count = self.block_size(sequence, now());
+        let old = self.sequences.lock().remove(&sequence.oid);
+        let mut demand = old.map(|old| old.demand).unwrap_or_default();
+        demand.note_draw(now());
+        let is_busy = demand.is_high(now());
 
         // Only the first attempt can take back the rest of the old block, because its outcome may be unknown.
-        let mut old = self.sequences.lock().remove(&sequence.oid);
-        let reserve = || take_values(source, sequence, count, old.take(), catalog_version);
+        let mut unused = old.as_ref().map(Block::unused);
+        let reserve = || {
+            let wanted = Wanted { count, unused: unused.take(), recalls: !is_busy };
+            take_values(source, self, sequence, wanted, catalog_version)
+        };
         let Some((mut block, before)) = retried(IfUnknown::Repeat, reserve).await? else {
             return Err(exhausted(sequence));
         };
@@ -247,13 +299,39 @@ impl Numbers {
             sequences.remove(&oldest); // its values become a gap
         }
         let value = block.draw();
-        sequences.insert(sequence.oid, Block { reserved: (count, now()), ..block });
+        let demand = Demand { last_draw: now(), ..demand };
+        sequences.insert(sequence.oid, Block { reserved: (count, now()), demand, ..block });
+        drop(sequences);
+        // Another node has reserved later values while the answer to the commit was on its way.
+        if self.recalled.lock().remove(&sequence.oid) && !is_busy {
+            self.sequences.lock().get_mut(&sequence.oid).map(Block::cut);
+        }
         Ok(value)
+    }
+
+    /// Returns the size of the next block. It doubles while the node uses its blocks up quickly.
+    fn block_size(&self, sequence: &SequenceDescriptor, now: Mono) -> i64 {
+        let count =
+            match self.sequences.lock().get(&sequence.oid).filter(|last| last.serves(sequence)) {
+                Some(Block { reserved: (size, at), demand, .. })
+                    if now.since(*at) < knob::sequence_growth_time() && demand.is_high(now) =>
+                {
+                    size.saturating_mul(2)
+                }
+                _ => knob::sequence_block(),
+            };
+        // The gaps must not use up a short sequence.
+        let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
+        count
+            .min((values >> 16).cast_signed())
+            .clamp(knob::sequence_block(), knob::sequence_block_max())
+            .min((values / 512 + 1).cast_signed())
     }
 
     fn turns(&self, sequence: u32) -> Arc<NodeMutex<()>> {
         let mut all = self.refills.lock();
         all.retain(|_, mutex| 0 < mutex.strong_count());
+        self.recalled.lock().retain(|recalled| all.contains_key(recalled));
         let mutex = all.get(&sequence).and_then(Weak::upgrade).unwrap_or_default();
         all.insert(sequence, Arc::downgrade(&mutex));
         mutex
@@ -292,7 +370,8 @@ impl Numbers {
             found
         };
         let stored = decoded(sequence, found.as_ref().map(|found| &found.row))?;
-        let position = stored.without_unused(self.sequences.lock().get(&sequence.oid));
+        let position =
+            stored.without_unused(self.sequences.lock().get(&sequence.oid).map(Block::unused));
         Ok((position.value, position.is_called))
     }
 
@@ -484,13 +563,21 @@ async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option
     Ok(Some(first))
 }
 
+/// The block that a node asks for.
+struct Wanted {
+    count: i64,
+    /// The rest of its previous block, from which no session can draw any more.
+    unused: Option<UnusedValues>,
+    /// Whether the other nodes should return the rest of theirs.
+    recalls: bool,
+}
+
 /// Reserves a block, and returns it with the value that was stored before. Returns `None` at the end of the sequence.
-/// `old` is the previous block of the node, from which no session can draw any more.
 async fn take_values(
     source: &Rc<TxnSource>,
+    numbers: &Numbers,
     sequence: &SequenceDescriptor,
-    count: i64,
-    old: Option<Block>,
+    wanted: Wanted,
     catalog_version: u64,
 ) -> Result<Option<(Block, i64)>, TxnError> {
     let txn = source.begin(TxnOptions::default());
@@ -499,7 +586,14 @@ async fn take_values(
     let table = SystemTable::SequenceValues;
     let found = rows::get(&txn, table, key.clone(), Some(lock_wait())).await?;
     let stored = decoded(sequence, found.as_ref().map(|found| &found.row))?;
-    let Some(block) = block_from(sequence, stored.without_unused(old.as_ref()), count) else {
+    numbers.recalled.lock().remove(&sequence.oid);
+
+    // The lock keeps other nodes from a new block meanwhile. If this node has the last one, it has asked them before.
+    let mut unused = Vec::from_iter(wanted.unused);
+    if wanted.recalls && stored.block.is_some() && !unused.iter().any(|rest| stored.ends(rest)) {
+        unused = source.recall_values(sequence.oid).await;
+    }
+    let Some(block) = block_from(sequence, stored.without_unused(unused), wanted.count) else {
         txn.rollback().await?;
         return Ok(None);
     };
@@ -540,7 +634,9 @@ fn block_from(sequence: &SequenceDescriptor, position: Position, count: i64) -> 
     // The result is within the bounds, although the product may overflow.
     let last = first.wrapping_add(increment.wrapping_mul(left - 1));
     let reserved = Default::default();
-    Some(Block { next: first, increment, left, drawn: first, last, sets: sequence.sets, reserved })
+    let sets = sequence.sets;
+    let demand = Demand::default();
+    Some(Block { next: first, increment, left, drawn: first, last, sets, reserved, demand })
 }
 
 /// The tables whose rows [`skip_numbers`] needs.

@@ -197,6 +197,11 @@ fn begin(
             Ok(ShardResponse::Fragment(serve_fragment(&services, &body).await.map(Box::new)))
         }));
     }
+    if let RequestBody::ReturnValues(sequence) = request.body {
+        let instance = shared.instance.borrow().clone().ok_or(ReplicaError::NotReady)?;
+        let unused = instance.services.common.numbers.surrender(sequence, shared.step.now().mono);
+        return Ok(Box::pin(async move { Ok(ShardResponse::Returned(unused)) }));
+    }
     if let Some(inspector) = shared.outbox.inspector.get()
         && let Some(host) = shared.host(request.shard)
     {

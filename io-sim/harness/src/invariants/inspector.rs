@@ -274,6 +274,9 @@ impl Inspector for Process {
             (Request::Timestamp(body), Response::Granted(grant)) => {
                 model.check_grant(body, *grant, arrival.granted)
             }
+            (Request::HoldAndLock(both), Response::Begun(grant, _)) => {
+                model.check_grant(&both.0, *grant, arrival.granted)
+            }
             (_, Response::Horizon(horizon)) => {
                 model.time.check_expiry(horizon.expired)?;
                 model.check_horizon(replica, horizon.unused)

@@ -13,7 +13,7 @@ use futures_util::future::{Either, select};
 
 use super::OpenTransaction;
 use crate::context::services::Services;
-use crate::store::load::load_catalog;
+use crate::store::load::{load_catalog, reload_catalog};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::catalog::authorize::{Authority, Operation};
@@ -124,8 +124,13 @@ impl OpenTransaction {
             return self.with_authority(snapshot).await;
         }
         let outdated = self.outdated.take();
-        let catalog =
-            load_catalog(&self.txn, self.txn.catalog_version(), outdated.as_deref()).await?;
+        // An earlier state keeps the number of the present version.
+        let catalog = match self.is_earlier() {
+            true => {
+                load_catalog(&self.txn, self.txn.catalog_version(), outdated.as_deref()).await?
+            }
+            false => reload_catalog(&self.txn, outdated.as_deref()).await?,
+        };
         self.with_authority(Rc::new(catalog)).await
     }
 

@@ -11,7 +11,7 @@ use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{
     CancelRemoval, Finalize, OperatorRequest, RemoveNode, SetFactor, SetHome,
 };
-use shardforge_core::node::admin::{MergeShards, SplitShard};
+use shardforge_core::node::admin::{LeadShard, MergeShards, SplitShard};
 use shardforge_core::shard::topology::{Home, NodeState, Topology};
 use shardforge_core::storage::memory::MemoryStores;
 
@@ -43,6 +43,8 @@ pub enum Change {
     Split(u16, u16),
     /// An operator merges the data shard that has this hash with its upper neighbour, or else with the lower one.
     Merge(u16),
+    /// An operator makes a node the leader of a shard, or of a random one if that has ended.
+    Lead(ShardId, NodeId),
 }
 
 impl fmt::Display for Change {
@@ -57,6 +59,7 @@ impl fmt::Display for Change {
             Self::Install(id, version) => write!(f, "{id} gets the program for version {version}"),
             Self::Split(hash, _) => write!(f, "an operator splits the shard of hash {hash}"),
             Self::Merge(hash) => write!(f, "an operator merges the shard of hash {hash}"),
+            Self::Lead(shard, id) => write!(f, "an operator gives {shard} to {id}"),
             Self::Finalize => write!(f, "an operator finalizes the version"),
         }
     }
@@ -89,6 +92,10 @@ impl World {
             Change::Home(home) => self.ask_any(SetHome(home)),
             Change::Split(hash, border) => self.split(hash, border),
             Change::Merge(hash) => self.merge(hash),
+            Change::Lead(shard, id) => {
+                let shard = self.present(shard);
+                self.ask_any(LeadShard { shard, machine: id.machine_number() });
+            }
             Change::Finalize => self.ask_any(Finalize::default()),
             Change::Destroy(id, down) => self.destroy(id, down),
             Change::Install(id, version) => {

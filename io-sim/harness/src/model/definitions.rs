@@ -10,12 +10,13 @@ use super::{changes, queries};
 
 /// The changes that keep all constraints, with their weights.
 pub(super) const OF_STORAGE: &[(usize, Production)] =
-    &[(2, index), (1, rewrite), (1, truncate), (1, reattach)];
+    &[(2, index), (1, rewrite), (1, truncate), (1, reattach), (1, shard_key)];
 /// The other changes.
 pub(super) const OF_RULES: &[(usize, Production)] =
     &[(2, unique), (1, check), (1, not_null), (1, default), (2, link), (2, drop_rule), (4, column)];
 /// What follows CREATE TABLE, with its probability.
 pub(super) const AT_START: &[(f64, Production)] = &[
+    (0.3, shard_key),
     (0.6, index),
     (0.4, unique),
     (0.3, check),
@@ -81,6 +82,19 @@ fn rewrite(draw: &mut Drawing<'_>) -> Sentence {
     let sql =
         format!("ALTER TABLE $ ALTER a TYPE {} USING a + 0", one_of(draw.rng, &["int", "bigint"]));
     defining(draw, &sql, |_, _| {})
+}
+
+/// Names a shard key, or removes it. Draws an index instead if the table has partitions, or its key has no suitable type.
+fn shard_key(draw: &mut Drawing<'_>) -> Sentence {
+    let TableDesign { key, partitions, .. } = draw.table_design();
+    if partitions.is_some() || draw.design.key_type == "numeric" {
+        return index(draw);
+    }
+    let action = match key.len() == 1 || draw.rng.chance(0.3) {
+        true => one_of(draw.rng, &["SET (shard_key = k)", "RESET (shard_key)"]),
+        false => one_of(draw.rng, &["SET (shard_key = k)", "SET (shard_key = j)"]),
+    };
+    defining(draw, &format!("ALTER TABLE $ {action}"), |_, _| {})
 }
 
 fn truncate(draw: &mut Drawing<'_>) -> Sentence {

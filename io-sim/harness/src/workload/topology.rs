@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use shardforge_core::base::format::ClusterVersion;
-use shardforge_core::base::id::NodeId;
+use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::shard::placement::Policy;
 use shardforge_core::shard::topology::{Home, Survival};
@@ -87,6 +87,18 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
     fill_disk_of_joiner(seed, plan);
     add_regions(seed, cluster, plan, length);
     add_loads(seed, cluster.nodes, plan, length);
+    add_leader_moves(seed, count, plan, length);
+}
+
+/// In most runs an operator moves leaders all the time. The cluster refuses those to a node without a vote.
+fn add_leader_moves(seed: u64, nodes: u32, plan: &mut FaultPlan, length: Duration) {
+    let rng = &mut Rng::stream(seed, "leader moves");
+    let count = [0, 10, 30, 60][rng.below(4) as usize];
+    for number in 0..count {
+        let shard = ShardId(rng.below(4) as u32);
+        let node = NodeId::machine(rng.between(1, nodes.into()) as u32);
+        plan.events.push((length * number / count, Fault::Topology(Change::Lead(shard, node))));
+    }
 }
 
 /// In some runs one node after the other seems overloaded, so that leaders keep moving.

@@ -7,12 +7,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use shardforge_core::base::id::STORAGE_CELL;
+use shardforge_core::knob::Knobs;
 use shardforge_core::node::cells::{default_cell_count, place_connection};
 use shardforge_harness::application::{Application, Experience, Script, Source};
 use shardforge_harness::optional_workloads::Setting;
 use shardforge_harness::retry::retry;
+use shardforge_io_sim::degradation::Degradation;
+use shardforge_io_sim::limits::MachineLimits;
 use shardforge_io_sim::trace::Trace;
-use shardforge_io_sim::{Cluster, FaultPlan, World};
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::Fallible;
 use crate::meter::{Costs, Meter, Usages};
@@ -40,6 +44,8 @@ const SIZES: [(&str, &str); 8] = [
 const DIRECT_CONNECTIONS: usize = 4;
 /// The time from one machine to another one.
 const LATENCY_US: u64 = 50;
+/// The time between two measurements of the load of a node.
+const LOAD_EVERY_MS: u16 = 200;
 
 /// The options of `campaign throughput`.
 #[derive(clap::Args)]
@@ -56,7 +62,7 @@ pub(crate) struct Throughput {
     /// The clients of each node. Two clients have one warehouse.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(2..=1_000))]
     clients: u32,
-    /// The simulated milliseconds before the first sample.
+    /// The simulated milliseconds before the first sample. Leaders move to idle nodes twice in a second.
     #[arg(long, default_value_t = 300)]
     warm_up_ms: u16,
     /// The simulated milliseconds of a sample.
@@ -104,6 +110,27 @@ fn take_sample(world: &mut World, ms: u16, usages: &Usages, seen: &RefCell<Exper
     })
 }
 
+/// Runs the world for a time, and gives each node the share of it in which its storage cell was busy.
+fn report_loads(world: &mut World, usages: &Usages) {
+    world.run_for(Duration::from_millis(LOAD_EVERY_MS.into()));
+    let mut plan = FaultPlan::none();
+    for ((node, _), usage) in usages.take().into_iter().filter(|(key, _)| key.1 == STORAGE_CELL) {
+        let busy_ms = usage.busy_ns.values().sum::<u64>() / 1_000_000;
+        let percent = (100 * busy_ms / u64::from(LOAD_EVERY_MS)).min(100) as u8;
+        plan.events.push((Duration::ZERO, Fault::Degrade(node, Degradation::Load(percent))));
+    }
+    world.schedule(&plan);
+}
+
+/// Returns the limits of production, except that leaders move after half a second. A simulated second takes up to minutes.
+fn quick_moves() -> MachineLimits {
+    let knobs = Knobs::from_fn(|knob| match knob.name {
+        "leader_spread_after" | "leader_move_after" | "leader_rate_window" => 500,
+        _ => knob.production,
+    });
+    MachineLimits { knobs, settings: Vec::new() }
+}
+
 impl Throughput {
     pub(crate) fn run(&self) -> Fallible<bool> {
         let file = self.costs.as_ref().map(std::fs::read_to_string).transpose()?;
@@ -117,7 +144,10 @@ impl Throughput {
             host.slowness = 1;
         }
         let seen = self.start_clients(&mut world)?;
-        take_sample(&mut world, self.warm_up_ms.max(1), &usages, &seen);
+        for _ in 0..self.warm_up_ms / LOAD_EVERY_MS {
+            report_loads(&mut world, &usages);
+        }
+        take_sample(&mut world, (self.warm_up_ms % LOAD_EVERY_MS).max(1), &usages, &seen);
         for _ in 0..self.samples {
             println!("{}", take_sample(&mut world, self.sample_ms, &usages, &seen));
         }
@@ -133,6 +163,7 @@ impl Throughput {
         let mut cluster = Cluster::of(self.nodes);
         cluster.config.tuning.sql.default_isolation = None;
         cluster.config.tuning.placement.leaders_follow_clients = true;
+        cluster.limits = vec![quick_moves(); self.nodes as usize];
         cluster.config.cells = default_cell_count(self.cores.into());
         cluster.config.initial_shard_count = self.shards.unwrap_or(self.nodes);
         let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());

@@ -5,6 +5,7 @@
 
 A cluster is NODESxSHARDS. `6x1` has the default of one shard. `:spread` levels the leaders by commands, and
 `:home` connects all clients to the leader of s0. Otherwise the clients connect evenly, and the server places the leaders.
+Before the measurements, updates run for up to `--settle` seconds, until the cluster has stopped to split and move shards.
 
 The last line is the throughput of the last cluster to that of the first one, as the geometric mean of the loads.
 `bound` is the throughput at which the busiest node would use one core. With `--quota 0` the last line compares that.
@@ -28,6 +29,9 @@ import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 os.environ.update(PGHOST="127.0.0.1", PGUSER="postgres", PGDATABASE="postgres", PGSSLMODE="disable", PGCONNECT_TIMEOUT="20")
+
+# An overloaded node moves or splits a shard every ten seconds.
+CALM_SECONDS = 22
 
 # `beside` is a statement that runs at the leader of s0 meanwhile.
 Case = collections.namedtuple("Case", "script flags beside")
@@ -149,7 +153,8 @@ class Cluster(contextlib.ExitStack):
         """The node of each shard's last election. It reads the logs, because SQL waits while s0 has no leader."""
         logs = "".join((self.folder / f"n{node}.log").read_text() for node in self.numbers)
         found = [tuple(map(int, own)) for own in re.findall(r"s(\d+) is led by n(\d+) in term (\d+)", logs)]
-        return {shard: node for shard, node, _ in sorted(found, key=lambda own: own[2])}
+        retired = set(map(int, re.findall(r"s(\d+) was split", logs)))
+        return {shard: node for shard, node, _ in sorted(found, key=lambda own: own[2]) if shard not in retired}
 
     def led(self):
         return collections.Counter(node for shard, node in self.leaders().items() if shard)
@@ -234,6 +239,22 @@ def measure(cluster, label, clients, flags):
     return rate if flags.quota else bound
 
 
+def await_placement(cluster, clients, flags):
+    """Runs a load until neither shards nor leaders have changed for `CALM_SECONDS`, up to a limit. Returns the seconds."""
+    benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", flags.settle + 10) for node, scripts in clients]
+    began = changed = time.monotonic()
+    placement = None
+    while time.monotonic() < min(changed + CALM_SECONDS, began + flags.settle):
+        time.sleep(1)
+        if placement != (placement := cluster.leaders()):
+            changed = time.monotonic()
+    for bench in benches:
+        if bench.process.poll():
+            bench.finish()
+        bench.process.kill()
+    return time.monotonic() - began
+
+
 def parse(description, defaults):
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     for flag, default in defaults.items():
@@ -242,7 +263,7 @@ def parse(description, defaults):
 
 
 def main():
-    flags = parse(__doc__, dict(clusters="3x12,6x12", loads=",".join(LOADS), quota=0.2, clients=16, warm=3, secs=6, port=31000, min=0.0))
+    flags = parse(__doc__, dict(clusters="3x12,6x12", loads=",".join(LOADS), quota=0.2, clients=16, settle=120, warm=3, secs=6, port=31000, min=0.0))
     names, loads, figures = flags.clusters.split(","), flags.loads.split(","), {}
     print(f"{'cluster and load':20}     tps   bound  all, us busiest, us used failed  {'% of the time':18} leaders")
     for name in names:
@@ -254,10 +275,12 @@ def main():
                 cluster.spread()
             if flags.quota:
                 cluster.limit(flags.quota)
+            nodes = [cluster.leaders()[0] if mode == "home" else node for node in cluster.numbers]
+            clients = {load: [(node, [CASES[case].script for case in cases]) for node in nodes] for load, cases in LOADS.items()}
+            if flags.settle and cluster.numbers[1:]:
+                print(f"{name}: {await_placement(cluster, clients['update'], flags):.0f} s of updates for the placement", flush=True)
             for load in loads:
-                scripts = [CASES[name].script for name in LOADS[load]]
-                clients = [(cluster.leaders()[0] if mode == "home" else node, scripts) for node in cluster.numbers]
-                figures[name, load] = measure(cluster, f"{name} {load}", clients, flags)
+                figures[name, load] = measure(cluster, f"{name} {load}", clients[load], flags)
     ratios = {load: figures[names[-1], load] / figures[names[0], load] for load in loads}
     mean = statistics.geometric_mean(ratios.values())
     print(f"{names[-1]} to {names[0]}:", *(f"{load} {ratio:.2f}," for load, ratio in ratios.items()), f"mean {mean:.2f}")

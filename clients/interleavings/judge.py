@@ -207,8 +207,8 @@ def phase_of_online_build(mismatch, _postgres):
     """CREATE INDEX CONCURRENTLY waits for other sessions, and holds less meanwhile.
 
     ShardForge's build waits for locked rows, and first for transactions at REPEATABLE READ. Only
-    then does its unique index reject duplicates. It waits for no snapshot at READ COMMITTED. It
-    holds no lock between its steps, because another node may continue it.
+    then does its unique index reject duplicates. It waits for no snapshot at READ COMMITTED, and
+    for no undone write. It holds no lock between its steps, as another node may continue it.
     """
     statements = {event.step.session: event.step.sql for event in mismatch.expected}
     outcomes = mismatch.expected[-1].outcomes
@@ -222,7 +222,7 @@ def phase_of_online_build(mismatch, _postgres):
     if found == "waits":
         return bool(re.search(r" for (no key )?update|repeatable read", code))
     has_snapshot = "declare c cursor" in code or list(outcomes.values()).count(WAITS) > 1
-    return wanted == "waits" and has_snapshot
+    return wanted == "waits" and (has_snapshot or mismatch.code()[-1].startswith("rollback to"))
 
 
 def futile_wait(mismatch, postgres):
@@ -289,14 +289,26 @@ def second_index_build(mismatch, _postgres):
     return is_second and mismatch.symptom()[1] in ("waits", "40P01")
 
 
-def detach_of_referenced_partition(mismatch, _postgres):
-    """Only PostgreSQL waits, and a partition of a referenced table is detached.
+def detach_of_partition(mismatch, _postgres):
+    """Only PostgreSQL waits, and a partition of a referenced table or of one by hash is detached.
 
     It then drops a foreign key of the referring table to that partition. ShardForge has no such key.
+    PostgreSQL also locks the table above a partition to compute the hash of a written row.
     """
-    referenced = set(re.findall(r"references (\w+)", str(mismatch.case)))
+    setup = str(mismatch.case)
+    tables = re.findall(r"references (\w+)", setup) + re.findall(r"table (\w+) .* by hash", setup)
     detached = re.findall(r"alter table (\w+) detach", " ".join(mismatch.code()))
-    return mismatch.symptom()[0] == "waits" and not referenced.isdisjoint(detached)
+    return mismatch.symptom()[0] == "waits" and not set(tables).isdisjoint(detached)
+
+
+def reference_beyond_snapshot(mismatch, _postgres):
+    """At REPEATABLE READ, PostgreSQL accepts a reference to a replaced row of a partitioned table."""
+    setup = str(mismatch.case)
+    partitioned = re.findall(r"table (\w+) .* partition by", setup)
+    is_referenced = not set(re.findall(r"references (\w+)", setup)).isdisjoint(partitioned)
+    is_insert = mismatch.statement().startswith("insert") and "on conflict" not in mismatch.statement()
+    is_fixed = any("repeatable read" in code for code in mismatch.code())
+    return is_referenced and is_insert and is_fixed and mismatch.symptom() == ("succeeds", "40001")
 
 
 def defect_of_postgresql(mismatch, _postgres):
@@ -350,7 +362,8 @@ RULES = (
     phase_of_online_build,
     early_reference,
     second_index_build,
-    detach_of_referenced_partition,
+    detach_of_partition,
+    reference_beyond_snapshot,
     needless_refusal,
     defect_of_postgresql,
     plan_or_row_order,

@@ -275,7 +275,7 @@ pub async fn used_table(
         context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
         context.check_session(catalog, table.oid).map(|_| Some(table))
     };
-    used(context, what, wait, find).await?.ok_or_else(|| names::undefined(name))
+    used(context, what, wait, usize::MAX, find).await?.ok_or_else(|| names::undefined(name))
 }
 
 /// As [`used_table`], for a table that the caller may read. Returns `None` if it was dropped meanwhile.
@@ -285,13 +285,15 @@ pub async fn used_oid(
     what: TableLockMode,
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
-    used(context, what, context.facts.wait, find).await
+    used(context, what, context.facts.wait, usize::MAX, find).await
 }
 
+/// Locks the first `count` tables in the tree of a table and its partitions.
 pub(crate) async fn used(
     context: &ExecContext,
     what: TableLockMode,
     wait: LockWait,
+    count: usize,
     find: impl Fn(&Catalog) -> Result<Option<Rc<TableDescriptor>>, SqlError>,
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let open = &context.open;
@@ -299,7 +301,7 @@ pub(crate) async fn used(
         context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
-        let parts = catalog.partition_tree(&table).cloned().map(Relation::Table);
+        let parts = catalog.partition_tree(&table).take(count).cloned().map(Relation::Table);
         let uses = Vec::from_iter(parts.flat_map(|part| part.lock_ids()).map(|id| (id, what)));
         let Some(closed) = open.use_tables(&uses, false) else { return Ok(Some(table)) };
         open.await_tables(closed, &uses, wait, &context.services).await?;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::common::lock::{LOOKUP_ROWS, see_dependents, used_oid};
+use crate::common::lock::{LOOKUP_ROWS, see_dependents, used};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::table_lock::TableLockMode;
@@ -71,7 +71,9 @@ pub(crate) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
         rows::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
         return open.renew_catalog(services).await;
     }
-    let table = used_oid(context, oid, TableLockMode::AccessShare).await?;
+    // A definition names no partition, so these stay free.
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+    let table = used(context, TableLockMode::AccessShare, context.facts.wait, 1, find).await?;
     let Some(table) = table.filter(|table| !is_written(context, table.key())) else {
         return Ok(());
     };

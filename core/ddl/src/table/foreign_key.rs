@@ -64,9 +64,11 @@ pub(crate) async fn add(
                     Operation::AnyColumn(privilege::REFERENCES),
                     parent.oid,
                 )?;
-                Ok(Some(parent))
+                Ok(vec![parent])
             };
-            lock::bind_against(context, TableLockMode::ShareRowExclusive, find).await?
+            // Its rows and triggers stay as they are, so it may have pending events.
+            let mode = Some(TableLockMode::ShareRowExclusive);
+            lock::bind_beside_events(context, mode, &find).await?.pop()
         }
     };
 
@@ -80,7 +82,8 @@ pub(crate) async fn add(
     collation::check_reference(parent, &key, &catalog)?;
     authorizer::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
-        raise_versions(key.table, table.oid, context).await?;
+        let mode = Some(TableLockMode::ShareRowExclusive);
+        raise_all(vec![key.table], table.oid, mode, Events::Allowed, context).await?;
     }
     table.foreign_keys.push(key);
     Ok(())
@@ -109,7 +112,8 @@ pub(crate) async fn raise_versions(
     except: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), context).await
+    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), Events::Refused, context)
+        .await
 }
 
 /// Does the same for the tables that refer to keys which the statement has moved. Their earlier plans lock keys in the old storage.
@@ -129,7 +133,7 @@ pub(crate) async fn fence_referring(context: &ExecContext) -> Result<(), SqlErro
     let ids = Vec::from_iter(parts.filter(|id| !context.open.is_new(*id)));
     let mode = TableLockMode::ShareRowExclusive;
     context.open.txn.lock_tables(&ids, mode, context.facts.wait).await?;
-    raise_all(all.into_iter().collect(), 0, None, context).await
+    raise_all(all.into_iter().collect(), 0, None, Events::Allowed, context).await
 }
 
 /// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
@@ -183,28 +187,31 @@ async fn renew(locked: &Locked<TableDescriptor>, context: &ExecContext) -> Resul
     new_version::replace(context, locked, &new).await
 }
 
+/// Whether a table may have pending trigger events.
+#[derive(Clone, Copy)]
+enum Events {
+    Allowed,
+    Refused,
+}
+
+/// Locks tables in a mode, each before its partitions and these in their order, and gives them new versions.
 async fn raise_all(
     mut open: Vec<u32>,
     except: u32,
-    from: Option<TableLockMode>,
+    mode: Option<TableLockMode>,
+    events: Events,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     while let Some(oid) = open.pop() {
-        let Some(locked) = lock::bind_against(context, from, |catalog: &Catalog| {
-            Ok(catalog.table_by_oid(oid).cloned())
-        })
-        .await?
-        else {
-            continue;
+        let find = |catalog: &Catalog| Ok(Vec::from_iter(catalog.table_by_oid(oid).cloned()));
+        let mut found = match events {
+            Events::Allowed => lock::bind_beside_events(context, mode, &find).await?,
+            Events::Refused => lock::bind_all(context, mode, &find).await?,
         };
-        open.extend(
-            locked
-                .value
-                .routing()
-                .iter()
-                .flat_map(|partitioning| &partitioning.parts)
-                .map(|part| part.oid),
-        );
+        let Some(locked) = found.pop() else { continue };
+        if let Some(partitioning) = locked.value.routing() {
+            open.extend(partitioning.parts.iter().rev().map(|part| part.oid));
+        }
         if oid != except && !context.open.is_new(locked.value.id) {
             lock::fence(context, &locked).await?;
             renew(&locked, context).await?;

@@ -311,11 +311,23 @@ def reference_beyond_snapshot(mismatch, _postgres):
     return is_referenced and is_insert and is_fixed and mismatch.symptom() == ("succeeds", "40001")
 
 
-def defect_of_postgresql(mismatch, _postgres):
+def has_null_id(mismatch, postgres):
+    """Returns whether the target of a MERGE has a row without an id in PostgreSQL afterwards."""
+    table = re.match(r"merge into (t\d)", mismatch.statement())
+    if postgres is None or not table:
+        return False
+    probe = Step(mismatch.session(), f"select 1 from {table[1]} where id is null")
+    steps = (*(event.step for event in mismatch.expected), probe)
+    events = postgres.run(replace(mismatch.case, steps=steps))
+    return next(event for event in events if event.step == probe).outcomes[probe.session][0] == "1"
+
+
+def defect_of_postgresql(mismatch, postgres):
     """PostgreSQL inserts a row of NULLs, leaves a dangling reference, or waits for an undone write."""
     wanted, found = mismatch.symptom()
     step = mismatch.expected[-1].step.sql
-    inserts_nulls = wanted == "23502" and "not matched by source" in mismatch.statement()
+    is_full_merge = "not matched by source" in mismatch.statement()
+    inserts_nulls = is_full_merge and (wanted == "23502" or has_null_id(mismatch, postgres))
     skips_cascade = "then return null" in str(mismatch.case) and "cascade" in str(mismatch.case)
     has_subtransaction = any("exception when" in code for code in mismatch.code())
     return (

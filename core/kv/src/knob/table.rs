@@ -93,6 +93,8 @@ knobs! {
     dead_ranges_recent_max: usize = 8, 0..=4;
     /// Spans of deleted keys that a leader keeps.
     dead_ranges_max: usize = 512, 2..=16;
+    /// Tables and indexes whose last keys a leader keeps. Further ones replace the others.
+    last_keys_max: usize = 16_384, 1..=16;
     /// A table is cleaned if one part in so many of its versions is old.
     gc_dead_share: u64 = 5, 2..=200;
     /// Tables and indexes that are counted. Further ones replace the counts of the others.

@@ -113,6 +113,12 @@ impl Leaf {
         self.gone <= at && self.rows[range].iter().all(|row| row.at <= at)
     }
 
+    /// Whether a key of its range has neither a row nor a tombstone.
+    pub(super) fn is_unwritten(&self, key: &[u8]) -> bool {
+        let place = self.position(key);
+        self.gone == Timestamp::ZERO && (place == self.len() || self.row(place).key != key)
+    }
+
     /// Whether the leaf should be split.
     pub(super) fn is_large(&self) -> bool {
         1 < self.rows.len()

@@ -44,6 +44,7 @@ pub mod horizon;
 mod identity;
 mod inspection;
 pub mod intent;
+mod last_keys;
 pub mod latch;
 mod leaf;
 pub mod liveness;

@@ -46,6 +46,9 @@ impl Replica {
     ) -> Result<Vec<LockAnswer>, ReplicaError> {
         let GetBody { txn, ref keys, at, wait, .. } = body.read;
         self.check_fence(body.read.index_ref)?;
+        if let (LockTarget::Vacancy, Some(key)) = (body.target, keys.first()) {
+            self.find_last_key(term, family_of(body.read.index_ref.index), key).await?;
+        }
         self.await_reserved_keys(term, &body.read).await?;
         // Each repetition follows the end of a spilled transaction.
         loop {

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::dead_ranges::DeadRanges;
+use super::last_keys::LastKeys;
 use super::leaf::Leaf;
 pub use super::leaf::RowRef;
 use crate::knob;
@@ -28,7 +29,7 @@ use shardforge_base::map::FixedMap;
 use shardforge_base::timestamp::Timestamp;
 
 /// Length of the table and index identifiers at the start of a key.
-const PLACE_BYTES: usize = 8;
+pub(super) const PLACE_BYTES: usize = 8;
 
 /// The first key of a leaf's range. Short keys are stored in the nodes of the tree.
 type Start = SmallVec<[u8; 24]>;
@@ -45,6 +46,7 @@ pub struct Ranges {
     /// Start of the leaf that the last eviction has looked at.
     hand: Start,
     pub(super) dead: DeadRanges,
+    pub(super) last_keys: LastKeys,
 }
 
 /// The result of a scan.
@@ -230,10 +232,18 @@ impl Ranges {
         (key < &*leaf.end).then_some((&**start, leaf))
     }
 
+    /// Whether the store certainly has no version of a key, not even a tombstone.
+    pub(super) fn is_unwritten(&self, key: &[u8]) -> bool {
+        self.last_keys.are_below(key)
+            || self.places.contains_key(&place_of(key))
+                && self.covering(key).is_some_and(|(_, leaf)| leaf.is_unwritten(key))
+    }
+
     /// Records an applied write.
     pub fn applied(&mut self, key: &[u8], at: Timestamp, value: &[u8]) {
         self.changes += 1;
         self.dead.revive(key);
+        self.last_keys.raise(key);
         if self.places.is_empty() || !self.places.contains_key(&place_of(key)) {
             return;
         }
@@ -262,6 +272,7 @@ impl Ranges {
     pub fn removed(&mut self, key: &[u8]) {
         self.changes += 1;
         self.dead.revive(key);
+        self.last_keys.raise(key);
         if let Some(start) = self.covering(key).map(|(start, _)| Start::from_slice(start)) {
             self.take(&start);
         }
@@ -270,6 +281,7 @@ impl Ranges {
     /// Removes all ranges of a key's table or index, because many of its rows were loaded at once.
     pub fn loaded(&mut self, key: &[u8]) {
         self.changes += 1;
+        self.last_keys.raise(key);
         let place = place_of(key);
         self.dead.remove_prefix(&place.to_be_bytes());
         while self.places.contains_key(&place) {
@@ -387,7 +399,7 @@ fn kept(key: &[u8]) -> Key {
 }
 
 /// Returns the table and index identifiers at the start of a key, as a number. Shorter keys get the highest number.
-fn place_of(key: &[u8]) -> u64 {
+pub(super) fn place_of(key: &[u8]) -> u64 {
     key.first_chunk::<PLACE_BYTES>().map_or(u64::MAX, |head| u64::from_be_bytes(*head))
 }
 

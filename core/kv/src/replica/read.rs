@@ -12,7 +12,7 @@
 use super::error::ReplicaError;
 use super::intent::Intents;
 use super::lock::Acquired;
-use super::range_cache::RowRef;
+use super::range_cache::{PLACE_BYTES, RowRef};
 use super::replica::Replica;
 use super::request::{
     GetBody, KeyRead, LockAnswer, LockBody, LockMode, LockTarget, LockToken, ScanBody,
@@ -153,7 +153,28 @@ impl Replica {
         {
             return None;
         }
-        self.ports.machine.newest().borrow().version(key, at)
+        self.ports.machine.newest().borrow_mut().version_or_absence(key, at)
+    }
+
+    /// Searches the store for the last key of a key's table or index, unless that has been done.
+    pub(super) async fn find_last_key(
+        &self,
+        term: u64,
+        family: Family,
+        key: &Key,
+    ) -> Result<(), ReplicaError> {
+        let cache = self.ports.machine.newest();
+        let stamp = cache.borrow().ranges().stamp();
+        let Some(place) = key.0.get(..PLACE_BYTES) else { return Ok(()) };
+        if cache.borrow_mut().ranges_mut().last_keys.begin_search(place, stamp) {
+            let all = Span::prefix(place.to_vec().into());
+            let request = scan_at(family, all, Timestamp::MAX, true, 1);
+            let (rows, rest, _) = expect_rows(Box::pin(self.pinned(term, request)).await?);
+            let found =
+                rows.first().map(|(last, _)| &last[..]).or(rest.as_ref().map(|rest| &*rest.end.0));
+            cache.borrow_mut().ranges_mut().last_keys.end_search(place, stamp, found);
+        }
+        Ok(())
     }
 
     /// Returns the newest versions at or below `at`, and protects them in the timestamp cache.
@@ -244,7 +265,7 @@ impl Replica {
         at: Timestamp,
     ) -> Result<Vec<Option<Version>>, ReplicaError> {
         let (known, stamp) = {
-            let newest = self.ports.machine.newest().borrow();
+            let mut newest = self.ports.machine.newest().borrow_mut();
             let cached = 0 < self.config.row_cache_bytes;
             let known = if cached { newest.versions(keys, at) } else { None };
             (known, newest.stamp())

@@ -165,10 +165,21 @@ impl Newest {
         self.known(&key.0).map(Known::version)
     }
 
-    /// Returns the newest versions of keys at or below `at`. Returns `None` if [`Self::version`] does for one of
+    /// Returns the newest versions of keys at or below `at`. Returns `None` if [`Self::version_or_absence`] does for one of
     /// them.
-    pub fn versions(&self, keys: &[Key], at: Timestamp) -> Option<Vec<Option<Version>>> {
-        keys.iter().map(|key| self.version(key, at)).collect()
+    pub fn versions(&mut self, keys: &[Key], at: Timestamp) -> Option<Vec<Option<Version>>> {
+        keys.iter().map(|key| self.version_or_absence(key, at)).collect()
+    }
+
+    /// As [`Self::version`], but also answers for a key that the ranges show to be unwritten. That key gets an entry, because
+    /// other writes may change the ranges before its commit.
+    pub fn version_or_absence(&mut self, key: &Key, at: Timestamp) -> Option<Option<Version>> {
+        self.version(key, at).or_else(|| {
+            self.ranges.is_unwritten(&key.0).then(|| {
+                self.offer(hash_of(&key.0), &key.0, NewestVersion::default(), None);
+                None
+            })
+        })
     }
 
     /// Returns the newest version of a key at or below `at`; the inner `None` means that there is no version. Returns
@@ -491,7 +502,7 @@ mod tests {
         cache.start(0);
         cache.applied(&key(1), Timestamp(9), &LIVE);
         cache.found(cache.stamp(), &key(2), None);
-        let at = |keys: &[Key], at| cache.versions(keys, Timestamp(at));
+        let mut at = |keys: &[Key], at| cache.versions(keys, Timestamp(at));
         assert_eq!(at(&[key(1), key(2)], 9), Some(vec![Some(version(9)), None]));
         assert_eq!(at(&[key(1)], 8), None, "the cache has no older versions");
         assert_eq!(at(&[key(1), key(3)], 9), None);
@@ -499,6 +510,25 @@ mod tests {
         cache.applied(&key(1), Timestamp(10), &long);
         assert_eq!(cache.versions(&[key(1)], Timestamp(10)), None, "long values are not stored");
         assert_eq!(cache.get(&key(1)), Some(live(10)));
+    }
+
+    #[test]
+    fn a_key_above_the_last_one_needs_no_read() {
+        let row = |number: u8| Key(Bytes::from(vec![0, 0, 0, 1, 0, 0, 0, 0, number]));
+        let mut cache = Newest::default();
+        cache.start(1 << 20);
+        let ask =
+            |cache: &mut Newest, number| cache.version_or_absence(&row(number), Timestamp::MAX);
+        assert!(cache.ranges.last_keys.begin_search(&row(1).0, 7));
+        cache.removed(&row(5));
+        cache.ranges.last_keys.end_search(&row(1).0, 6, None);
+        assert_eq!(ask(&mut cache, 9), None, "that search began before the entry");
+        cache.ranges.last_keys.end_search(&row(1).0, 7, Some(&row(3).0));
+        assert_eq!((ask(&mut cache, 5), ask(&mut cache, 6)), (None, Some(None)));
+        load(&mut cache, &[row(8)], Timestamp(3), false);
+        cache.applied(&row(10), Timestamp(4), &LIVE);
+        let answers = [6, 8, 9, 11].map(|number| ask(&mut cache, number));
+        assert_eq!(answers, [Some(None), None, None, Some(None)]);
     }
 
     fn load(cache: &mut Newest, keys: &[Key], at: Timestamp, add: bool) {

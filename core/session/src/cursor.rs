@@ -221,7 +221,7 @@ impl Session {
     #[inline]
     pub(crate) fn drop_closed_cursors(&mut self) {
         if self.objects.has_closed_cursors.take() {
-            self.portals.retain(|_, portal| !matches!(&portal.state, PortalState::Declared(cursor) if cursor.line.is_closed.get()));
+            self.portals.retain(|portal| !matches!(&portal.state, PortalState::Declared(cursor) if cursor.line.is_closed.get()));
         }
     }
 
@@ -288,7 +288,7 @@ impl Session {
         }
         let Some(name) = name else {
             // The portal that runs this statement has the state `Done`.
-            self.portals.retain(|_, portal| matches!(portal.state, PortalState::Done));
+            self.portals.retain(|portal| matches!(portal.state, PortalState::Done));
             return Ok("CLOSE CURSOR ALL".to_owned());
         };
         match self.portals.remove(&name.text) {

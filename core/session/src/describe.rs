@@ -223,11 +223,12 @@ impl Session {
         old: &Rc<Prepared>,
         error: SqlError,
     ) -> Result<Rc<Prepared>, SqlError> {
-        let mut portals = self.portals.values().filter(|portal| Rc::ptr_eq(&portal.prepared, old));
         let is_possible = is_result_changed(&error)
             && matches!(old.work, Work::Planned(_))
             && self.is_unreported(old)
-            && portals.all(|portal| matches!(portal.formats, Formats::All(_)));
+            && self.portals.values().all(|portal| {
+                !Rc::ptr_eq(&portal.prepared, old) || matches!(portal.formats, Formats::All(_))
+            });
         let parsed = self.just_parsed.take().filter(|parsed| {
             is_possible
                 && self

@@ -604,7 +604,7 @@ impl Session {
             Ok(())
         };
         Self::guarded(&inbox, expiry, work).await?;
-        let names: Vec<_> = self.portals.keys().cloned().collect();
+        let names: Vec<_> = self.portals.names().collect();
         names.iter().try_for_each(|name| self.account_portal(name))
     }
 

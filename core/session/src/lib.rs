@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod applier;
+mod by_name;
 mod cache;
 mod copy;
 mod cursor;

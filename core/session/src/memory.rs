@@ -3,7 +3,6 @@
 //! The sizes are estimates. Each owner holds a `KeptMemory`, so its share ends when it is dropped.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -98,18 +97,13 @@ impl Portal {
     }
 }
 
-/// Returns the entry without a name. It sorts first.
-#[inline]
-fn unnamed<T>(entries: &BTreeMap<String, T>) -> Option<&T> {
-    entries.first_key_value().filter(|(name, _)| name.is_empty()).map(|(_, entry)| entry)
-}
-
 impl Session {
     /// Returns the estimated memory of the unnamed statement and of the unnamed portal. They have no quota.
     #[inline]
     pub(crate) fn unnamed_bytes(&self) -> usize {
-        let portal = unnamed(&self.portals).and_then(|portal| portal.size_bytes().ok());
-        portal.unwrap_or(0) + unnamed(&self.statements).map_or(0, |prepared| prepared.size_bytes())
+        let portal = self.portals.unnamed.as_ref().and_then(|portal| portal.size_bytes().ok());
+        portal.unwrap_or(0)
+            + self.statements.unnamed.as_ref().map_or(0, |prepared| prepared.size_bytes())
     }
 
     /// Waits for a message while the unnamed statement or portal is large. A shortage of memory ends the session.
@@ -142,14 +136,16 @@ impl Session {
             poll_fn(limited).await
         };
         inbox.heap.restart();
-        self.statements.extend(whole.take().map(|whole| (String::new(), whole)));
+        if let Some(whole) = whole.take() {
+            self.statements.unnamed = Some(whole);
+        }
         result.map_err(End::Fatal)?
     }
 
     /// Whether the unnamed statement must be parsed again before a Bind.
     #[inline]
     pub(crate) fn has_released_statement(&self) -> bool {
-        unnamed(&self.statements).is_some_and(|prepared| prepared.is_released())
+        self.statements.unnamed.as_ref().is_some_and(|prepared| prepared.is_released())
     }
 
     /// Gives the unnamed statement its syntax tree back. Its execution plans it again.

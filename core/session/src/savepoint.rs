@@ -90,7 +90,7 @@ impl Session {
 
     async fn restore_savepoint(&mut self, at: usize) -> Result<(), SqlError> {
         self.transactions.savepoints.truncate(at + 1);
-        self.portals.retain(|_, portal| portal.depth <= at);
+        self.portals.retain(|portal| portal.depth <= at);
         let Some(savepoint) = self.transactions.savepoints.get(at) else { return Ok(()) };
         self.settings.restore(&savepoint.settings);
         let modes = savepoint.modes;

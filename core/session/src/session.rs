@@ -1,13 +1,13 @@
 //! The state of a session, and its main loop.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::{Future, pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
 
+use crate::by_name::ByName;
 use crate::inbox::{Inbox, SessionHandle, Signal};
 use crate::instance::{Entrance, Instance};
 use crate::notify::too_slow;
@@ -90,8 +90,8 @@ pub(crate) struct Session {
     pub(crate) database: Rc<DatabaseDescriptor>,
     pub(crate) process: u32,
     pub(crate) transactions: Transactions,
-    pub(crate) statements: BTreeMap<String, Rc<Prepared>>,
-    pub(crate) portals: BTreeMap<String, Portal>,
+    pub(crate) statements: ByName<Rc<Prepared>>,
+    pub(crate) portals: ByName<Portal>,
     pub(crate) skip_to_sync: bool,
     /// The current attempt of a statement has sent notices.
     pub(crate) has_notices: bool,
@@ -143,8 +143,8 @@ impl Session {
             database: Rc::new(no_database),
             process: 0,
             transactions: Transactions::new(Rc::clone(&activity)),
-            statements: BTreeMap::new(),
-            portals: BTreeMap::new(),
+            statements: ByName::default(),
+            portals: ByName::default(),
             skip_to_sync: false,
             has_notices: false,
             in_extended_batch: false,

@@ -103,7 +103,7 @@ impl Session {
 
     /// Drops the cursors of the transaction. The portals of a failed block keep their names until it ends.
     fn stop_portals(&mut self, keeps_names: bool) {
-        self.portals.retain(|_, portal| match &portal.state {
+        self.portals.retain(|portal| match &portal.state {
             PortalState::Declared(cursor) => cursor.line.tracking.is_held.get(),
             _ => {
                 portal.state = PortalState::Done;

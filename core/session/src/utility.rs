@@ -197,7 +197,7 @@ impl Session {
 
     fn deallocate(&mut self, name: Option<&Name>) -> Result<String, SqlError> {
         let Some(name) = name else {
-            self.statements.retain(|name, _| name.is_empty());
+            self.statements.named.clear();
             return Ok("DEALLOCATE ALL".to_owned());
         };
         if self.statements.remove(&name.text).is_none() {

@@ -282,11 +282,7 @@ impl Replica {
         catalog_version: u64,
     ) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
-        let body = RequestBody::Timestamp(TimestampBody::ONE);
-        let Ok(ShardResponse::Granted(grant)) = self.ports.cluster.ask(SYSTEM_SHARD, body).await
-        else {
-            return Err(ReplicaError::NotReady);
-        };
+        let grant = self.ask_oracle(TimestampBody::ONE).await?;
         if grant.catalog_version != catalog_version {
             return Ok(ShardResponse::Begun(grant, None));
         }
@@ -310,11 +306,17 @@ impl Replica {
         timestamps: &TimestampBody,
         lock: &GetBody,
     ) -> Result<ShardResponse, ReplicaError> {
-        match self.timestamps(timestamps).await? {
-            ShardResponse::Granted(grant) => {
-                Ok(ShardResponse::Begun(grant, self.get(lock).await.ok().map(Box::new)))
-            }
-            other => Ok(other),
+        self.only_system()?;
+        self.enter().await?;
+        let grant = self.ask_oracle(*timestamps).await?;
+        Ok(ShardResponse::Begun(grant, self.get(lock).await.ok().map(Box::new)))
+    }
+
+    /// Sends a request for timestamps to the leader of the system shard, which may be this replica.
+    async fn ask_oracle(&self, body: TimestampBody) -> Result<Grant, ReplicaError> {
+        match self.ports.cluster.ask(SYSTEM_SHARD, RequestBody::Timestamp(body)).await {
+            Ok(ShardResponse::Granted(grant)) => Ok(grant),
+            Ok(_) | Err(()) => Err(ReplicaError::NotReady),
         }
     }
 

@@ -274,15 +274,6 @@ impl Inspector for Process {
             (Request::Timestamp(body), Response::Granted(grant)) => {
                 model.check_grant(body, *grant, arrival.granted)
             }
-            // The lock may have taken time, in which the model has seen later grants.
-            (Request::HoldAndLock(_), Response::Begun(grant, _))
-                if arrival.granted < grant.first && grant.first < model.granted() =>
-            {
-                Ok(())
-            }
-            (Request::HoldAndLock(both), Response::Begun(grant, _)) => {
-                model.check_grant(&both.0, *grant, arrival.granted)
-            }
             (_, Response::Horizon(horizon)) => {
                 model.time.check_expiry(horizon.expired)?;
                 model.check_horizon(replica, horizon.unused)

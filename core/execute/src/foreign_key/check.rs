@@ -24,6 +24,15 @@ use shardforge_value::datum::{Datum, Row};
 /// Number of keys in one request.
 const KEYS_ASKED: usize = 1_024;
 
+/// Whether a check locks the referenced rows.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum ReferenceLock {
+    None,
+    /// A busy row and the later ones count as missing.
+    IfFree,
+    Waiting,
+}
+
 /// Returns the first values without a referenced row. If `lock` is set, locks the referenced keys until the transaction
 /// ends.
 pub async fn find_missing<'a>(
@@ -32,6 +41,7 @@ pub async fn find_missing<'a>(
     lock: bool,
     context: &ExecContext,
 ) -> Result<Option<&'a Row>, SqlError> {
+    let lock = if lock { ReferenceLock::Waiting } else { ReferenceLock::None };
     for rows in rows.chunks(KEYS_ASKED) {
         if let Some(at) =
             lack_rows(link, rows, lock, context).await?.iter().position(|lacks| *lacks)
@@ -47,7 +57,7 @@ pub async fn find_missing<'a>(
 pub(super) async fn lack_rows(
     link: &ForeignLink,
     rows: &[Row],
-    lock: bool,
+    lock: ReferenceLock,
     context: &ExecContext,
 ) -> Result<Vec<bool>, SqlError> {
     let needs_row = |row: &Row| link.key.match_full || !row.iter().any(Datum::is_null);
@@ -64,22 +74,27 @@ pub(super) async fn lack_rows(
 async fn exist(
     link: &ForeignLink,
     rows: &[Row],
-    lock: bool,
+    lock: ReferenceLock,
     context: &ExecContext,
 ) -> Result<Vec<bool>, SqlError> {
     let txn = &context.open.txn;
     let wait = context.facts.wait;
+    let may_wait = lock == ReferenceLock::Waiting;
     let mut all = vec![false; rows.len()];
     for referenced in link.parent_keys(rows, &*context.catalog()?)? {
         let ReferencedKeys { index_ref, ref keys, ref rows, .. } = referenced;
         // No other transaction can change a table that this one has created.
-        let exist: Vec<bool> = match lock && !context.open.is_new(index_ref.table) {
+        let exist: Vec<bool> = match lock != ReferenceLock::None
+            && !context.open.is_new(index_ref.table)
+        {
             true if txn.has_referenced(keys) => vec![true; keys.len()],
             true => {
-                if index_ref.index != IndexId(0) {
-                    Box::pin(lock_rows_of_entries(&referenced, context)).await?;
+                if index_ref.index != IndexId(0)
+                    && !Box::pin(lock_rows_of_entries(&referenced, may_wait, context)).await?
+                {
+                    continue;
                 }
-                let outcomes = txn.lock_referenced(unfenced(index_ref), keys, wait).await;
+                let outcomes = txn.lock_referenced(unfenced(index_ref), keys, wait, may_wait).await;
                 let outcomes = outcomes.map_err(|error| context.write_error(error))?;
                 outcomes.iter().map(has_row).collect::<Result<_, _>>()?
             }
@@ -128,10 +143,12 @@ pub(super) async fn lock_free_references(
 }
 
 /// Locks the rows of referenced entries of a unique index. Writers lock a row before its entries, and FOR UPDATE locks only the row.
+/// Returns false if it may not wait, and a row is busy.
 async fn lock_rows_of_entries(
     referenced: &ReferencedKeys,
+    may_wait: bool,
     context: &ExecContext,
-) -> Result<(), SqlError> {
+) -> Result<bool, SqlError> {
     let ReferencedKeys { index_ref, keys, holder, index, .. } = referenced;
     let txn = &context.open.txn;
     let wait = context.facts.wait;
@@ -139,8 +156,9 @@ async fn lock_rows_of_entries(
     let index = &holder.descriptor.indexes[*index];
     let rows = entries.iter().flatten().map(|entry| holder.row_of_unique(index, entry));
     let rows = holder.routed(rows.collect())?;
-    let outcomes = txn.lock_referenced(unfenced(holder.rows()), &rows, wait).await;
-    outcomes.map(drop).map_err(|error| context.write_error(error))
+    let outcomes = txn.lock_referenced(unfenced(holder.rows()), &rows, wait, may_wait).await;
+    let outcomes = outcomes.map_err(|error| context.write_error(error))?;
+    Ok(may_wait || !outcomes.contains(&LockOutcome::Outdated))
 }
 
 /// Whether a lock has found its referenced row. Fails with 40001 if that has moved to another partition.
@@ -158,7 +176,7 @@ pub(super) async fn check_added(
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let rows = std::slice::from_ref(values);
-    if !lack_rows(link, rows, true, context).await?[0] {
+    if !lack_rows(link, rows, ReferenceLock::Waiting, context).await?[0] {
         return Ok(());
     }
     let key = link.cast_rows(rows, context)[0].clone();
@@ -185,7 +203,7 @@ pub(super) async fn have_references(
     let mut places = Vec::from_iter(0..keys.len());
     if may_return {
         let _view = context.open.txn.view_newest().await?;
-        let found = exist(link, keys, false, context).await?;
+        let found = exist(link, keys, ReferenceLock::None, context).await?;
         places.retain(|at| !found[*at]);
     }
     let gone = match places.len() == keys.len() {
@@ -298,7 +316,7 @@ pub async fn check_early(table: &TableDescriptor, context: &ExecContext) -> Resu
             continue;
         };
         let (orders, rows) = values.into_sorted();
-        let lacks = lack_rows(&link, &rows, true, context).await?;
+        let lacks = lack_rows(&link, &rows, ReferenceLock::Waiting, context).await?;
         let checks = orders.into_iter().zip(rows).zip(lacks).filter(|(_, lacks)| *lacks);
         missing.extend(checks.map(|((order, row), _)| (order, Rc::clone(&link), row)));
     }

@@ -12,7 +12,8 @@ use std::rc::Rc;
 
 use super::action::{self, RemovedKeys, action_for, event_for};
 use super::check::{
-    check_added, check_removed, defer, have_references, lack_rows, lock_free_references,
+    ReferenceLock, check_added, check_removed, defer, have_references, lack_rows,
+    lock_free_references,
 };
 use super::link::{ForeignLink, await_for_nulls, find_key};
 use crate::trigger::{EventPlace, RowStage};
@@ -190,9 +191,12 @@ impl KeySchedule {
             let others = self.lists.iter().filter(|other| !std::ptr::eq(*other, list));
             let end =
                 others.filter(|other| list.depends_on(other)).map(EventList::head).chain(end).min();
+            // An earlier event of another list may fail, and then no later one waits.
+            let lock =
+                if self.lists.len() == 1 { ReferenceLock::Waiting } else { ReferenceLock::IfFree };
             let list = &mut self.lists[first];
             if list.task != KeyTask::Change {
-                list.check(end, context).await?;
+                list.check(end, lock, context).await?;
             } else if Box::pin(list.change(end, context)).await? {
                 self.lists.iter_mut().for_each(|list| list.is_searched = false);
             }
@@ -350,11 +354,16 @@ impl EventList {
     }
 
     /// Finds out which events from the next one up to position `end` have nothing to do.
-    async fn search(&mut self, end: usize, context: &Rc<ExecContext>) -> Result<(), SqlError> {
+    async fn search(
+        &mut self,
+        end: usize,
+        lock: ReferenceLock,
+        context: &Rc<ExecContext>,
+    ) -> Result<(), SqlError> {
         let keys = &self.keys[self.next..end];
         let may_return = self.task == KeyTask::NoAction;
         let found = match self.task == KeyTask::Added {
-            true => lack_rows(&self.link, keys, true, context).await?,
+            true => lack_rows(&self.link, keys, lock, context).await?,
             false => have_references(&self.link, keys, may_return, LockMode::None, context).await?,
         };
         self.has_work.resize(self.keys.len(), true);
@@ -370,16 +379,21 @@ impl EventList {
     async fn check(
         &mut self,
         end: Option<EventPlace>,
+        lock: ReferenceLock,
         context: &Rc<ExecContext>,
     ) -> Result<(), SqlError> {
         let end = self.position_of(end.filter(|_| !self.has_work.is_empty()));
         if self.next + 1 < end && !self.is_searched {
-            return Box::pin(self.search(end, context)).await;
+            return Box::pin(self.search(end, lock, context)).await;
         }
         let key = &self.keys[self.next];
         self.next += 1;
         match self.task == KeyTask::Added {
-            true => check_added(&self.link, key, context).await,
+            true => {
+                // The last search may have stopped at this key.
+                self.is_searched &= self.has_work.get(self.next) != Some(&true);
+                check_added(&self.link, key, context).await
+            }
             false => check_removed(&self.link, key, self.task == KeyTask::Restrict, context).await,
         }
     }
@@ -406,7 +420,10 @@ impl EventList {
             && self.has_work.is_empty()
             && triggers.iter().all(|kind| kind & TriggerKind::ROW != 0)
         {
-            return self.search(self.keys.len(), context).await.map(|()| false);
+            return self
+                .search(self.keys.len(), ReferenceLock::None, context)
+                .await
+                .map(|()| false);
         }
         self.next = end;
         let removed = RemovedKeys {

@@ -121,7 +121,7 @@ impl Transaction {
 
     /// Locks the rows of keys to which the transaction has added references. Returns an outcome for each key, which has a row
     /// if the reference is valid. Only SERIALIZABLE locks a key without a row, or waits for its insert.
-    /// After a key without a row it does not wait: a busy row and all later ones are then [`LockOutcome::Outdated`].
+    /// After a key without a row, or without `may_wait`, a busy row and all later ones are [`LockOutcome::Outdated`].
     ///
     /// READ COMMITTED locks the rows of a new snapshot, and REPEATABLE READ those of its own.
     ///
@@ -133,6 +133,7 @@ impl Transaction {
         index_ref: IndexRef,
         keys: &[RoutedKey],
         wait: LockWait,
+        may_wait: bool,
     ) -> Result<Vec<LockOutcome>, TxnError> {
         if self.options.isolation == Isolation::Serializable {
             return self.lock_referenced_keys(index_ref, keys, wait).await;
@@ -146,7 +147,7 @@ impl Transaction {
             return Ok(outcomes);
         }
         outcomes.resize(locks.len(), LockOutcome::Outdated);
-        Box::pin(self.await_referenced(&locks, &mut outcomes, wait)).await?;
+        Box::pin(self.await_referenced(&locks, &mut outcomes, wait, may_wait)).await?;
         Ok(outcomes)
     }
 
@@ -207,6 +208,7 @@ impl Transaction {
         locks: &[KeyLock],
         outcomes: &mut [LockOutcome],
         wait: LockWait,
+        mut may_wait: bool,
     ) -> Result<(), TxnError> {
         // A duplicate key of the statement comes before this wait.
         self.check_buffered_inserts().await?;
@@ -214,12 +216,11 @@ impl Transaction {
         let _view = if is_fixed { None } else { Some(self.view_newest().await?) };
         let places = Vec::from_iter((0..locks.len()).filter(|at| outcomes[*at].found().is_none()));
         let wanted = Vec::from_iter(places.iter().map(|at| locks[*at].clone()));
-        let mut has_missing = false;
         let mut done = 0;
         while done < wanted.len() {
-            let next = match has_missing {
-                true => self.lock_free_rows(&wanted[done..]).await?,
-                false => {
+            let next = match may_wait {
+                false => self.lock_free_rows(&wanted[done..]).await?,
+                true => {
                     let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
                     self.lock_in_order(&wanted[done..], scope).await?
                 }
@@ -245,7 +246,7 @@ impl Transaction {
                         "a referenced row was deleted concurrently",
                     ));
                 }
-                has_missing |= outcome.found().is_none();
+                may_wait &= outcome.found().is_some();
                 outcomes[places[done]] = outcome;
                 done += 1;
             }

@@ -228,17 +228,17 @@ pub(crate) async fn drop(
     Box::pin(comment_rows::remove_in(context, &catalog, locked.value.oid)).await?;
     // Indexes are removed with their table.
     let tables = catalog.tables(locked.value.oid).map(|table| table.oid);
-    for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {
-        context.tick(lock::LOOKUP_ROWS).await;
-        drop::remove_table(context, &table).await?;
-    }
+    let tables = lock::fenced_tables(context, &Vec::from_iter(tables)).await?;
+    drop::remove_tables(context, &tables).await?;
+    let mut sequences = Vec::new();
     for relation in catalog.relations(locked.value.oid) {
         match relation {
-            Relation::Sequence(sequence) => drop::remove_sequence(context, sequence.oid).await?,
+            Relation::Sequence(sequence) => sequences.push(sequence.oid),
             Relation::View(view) => drop::remove_view(context, view.oid).await?,
             Relation::Table(_) | Relation::Index(..) => {}
         }
     }
+    drop::remove_sequences(context, &sequences).await?;
 
     // Remove the other objects of the database from the catalog, and then the database itself.
     let txn = &context.open.txn;

@@ -18,13 +18,14 @@ use crate::table::{alter_view, columns, foreign_key, partition};
 use crate::types::alter_composite::change_field;
 use crate::types::alter_domain;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{AttributeChange, DomainChange, Name, ObjectName};
 use shardforge_planner::catalog::address::{ObjectAddress, PartKind};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::{SchemaDescriptor, TableLineage, ViewDescriptor};
 use shardforge_planner::catalog::security::AccessControl;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable, relation_key};
 use shardforge_sql::context::current_row::check_no_cursor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::protocol::NoticeSeverity;
@@ -317,10 +318,12 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
             }
             let table = partition::lock_again(*oid, context).await?;
             lock::fence(context, &table).await?;
-            remove_table(context, &table).await
+            remove_tables(context, &[table]).await
         }
-        Held::Table(table) => remove_table(context, table).await,
-        Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
+        Held::Table(table) => remove_tables(context, std::slice::from_ref(table)).await,
+        Held::Sequence(sequence) => {
+            remove_locked_sequences(context, std::slice::from_ref(sequence)).await
+        }
         Held::View(view) => remove_locked_view(context, view).await,
         Held::Row(locked) => locked.remove(context).await,
         Held::Field((ty, name)) => {
@@ -341,19 +344,24 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
     }
 }
 
-/// Removes a locked and fenced table from the catalog.
-pub(crate) async fn remove_table(
+/// Removes locked and fenced tables from the catalog.
+pub(crate) async fn remove_tables(
     context: &ExecContext,
-    locked: &Locked<TableDescriptor>,
+    all: &[Locked<TableDescriptor>],
 ) -> Result<(), SqlError> {
-    let table = &locked.value;
-    Box::pin(crate::table::foreign_key::lock_referenced(table, &[], context)).await?;
-    remove_lineage(table.oid, context).await?;
-    rows::delete(&context.open.txn, locked).await?;
-    names::release(context, table.database, &table.schema, &table.name).await?;
-    for index in &table.indexes {
-        names::release(context, table.database, &table.schema, &index.name).await?;
+    let txn = &context.open.txn;
+    let mut names = Vec::new();
+    for locked in all {
+        let table = &locked.value;
+        Box::pin(crate::table::foreign_key::lock_referenced(table, &[], context)).await?;
+        remove_lineage(table.oid, context).await?;
+        rows::delete(txn, locked).await?;
+        let indexes = table.indexes.iter().map(|index| &index.name);
+        let all_names = indexes.chain([&table.name]);
+        names.extend(all_names.map(|name| relation_key(table.database, &table.schema, name)));
+        context.tick(LOOKUP_ROWS).await;
     }
+    rows::remove_all(txn, SystemTable::RelationNames, &names, context.facts.wait).await?;
     Ok(())
 }
 
@@ -375,27 +383,32 @@ async fn remove_locked_view(
     names::release(context, view.database, &view.schema, &view.name).await
 }
 
-/// Removes a sequence from the catalog, if it still exists.
-pub(crate) async fn remove_sequence(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
-    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).map(Rc::clone));
-    match lock::bind(context, find).await? {
-        Some(locked) => remove_locked_sequence(context, &locked).await,
-        None => Ok(()),
-    }
+/// Removes those of these sequences from the catalog that still exist.
+pub(crate) async fn remove_sequences(context: &ExecContext, oids: &[u32]) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| {
+        Ok(Vec::from_iter(oids.iter().filter_map(|oid| catalog.sequence_by_oid(*oid).cloned())))
+    };
+    let all = lock::bind_all(context, Some(TableLockMode::AccessExclusive), &find).await?;
+    remove_locked_sequences(context, &all).await
 }
 
-async fn remove_locked_sequence(
+async fn remove_locked_sequences(
     context: &ExecContext,
-    locked: &Locked<SequenceDescriptor>,
+    all: &[Locked<SequenceDescriptor>],
 ) -> Result<(), SqlError> {
     let txn = &context.open.txn;
     let wait = context.facts.wait;
-    let sequence = &locked.value;
-    rows::delete(txn, locked).await?;
-    let value = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
-    rows::remove(txn, SystemTable::SequenceValues, value, wait).await?;
-    names::release(context, sequence.database, &sequence.schema, &sequence.name).await?;
-    context.open.forget_sequence_at_end(sequence.oid);
+    let mut values = Vec::new();
+    let mut names = Vec::new();
+    for locked in all {
+        let sequence = &locked.value;
+        rows::delete(txn, locked).await?;
+        values.push(SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes()));
+        names.push(relation_key(sequence.database, &sequence.schema, &sequence.name));
+    }
+    rows::remove_all(txn, SystemTable::SequenceValues, &values, wait).await?;
+    rows::remove_all(txn, SystemTable::RelationNames, &names, wait).await?;
+    all.iter().for_each(|locked| context.open.forget_sequence_at_end(locked.value.oid));
     Ok(())
 }
 

@@ -149,12 +149,12 @@ pub(crate) async fn bind_beside_events<D: Lockable>(
             return Ok(Vec::new());
         }
         let lock_rows = async {
-            let mut locked = Vec::with_capacity(found.len());
+            let mut keys = Vec::with_capacity(found.len());
             for descriptor in &found {
-                context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
-                locked.extend(rows::lock::<D>(&open.txn, descriptor.key(), wait).await?);
+                context.tick(if keys.is_empty() { 0 } else { LOOKUP_ROWS }).await;
+                keys.push(descriptor.key());
             }
-            Ok(locked)
+            Ok(rows::lock_all::<D>(&open.txn, &keys, wait).await?)
         };
         let relations = found.iter().cloned().filter_map(D::relation).collect();
         let locked = close(relations, mode, Box::pin(lock_rows), context).await?;

@@ -426,7 +426,7 @@ impl<'a> TableChange<'a> {
             }
             let locate = |catalog: &Catalog| Ok((others(catalog), Vec::new()));
             Box::pin(drop::drop_objects(&locate, true, context)).await?;
-            drop::remove_sequence(context, sequence.oid).await?;
+            drop::remove_sequences(context, &[sequence.oid]).await?;
             // Later actions of the statement must not find it.
             context.open.catalog_changed();
             context.open.catalog().await?;

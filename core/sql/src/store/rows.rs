@@ -70,14 +70,28 @@ pub async fn get(
     key: Key,
     lock: Option<LockWait>,
 ) -> Result<Option<Found>, TxnError> {
-    let request = GetRequest {
-        index_ref: table.index_ref(),
-        route: Route::All,
-        keys: vec![key],
-        lock: if lock.is_some() { LockMode::Exclusive } else { LockMode::None },
-        wait: lock.unwrap_or(LockWait::No),
-    };
-    Ok(txn.get(request).await?.into_iter().next().flatten())
+    Ok(get_all(txn, table, &[key], lock).await?.pop())
+}
+
+/// As [`get`], for many rows with few requests. Returns those that exist.
+async fn get_all(
+    txn: &Transaction,
+    table: SystemTable,
+    keys: &[Key],
+    lock: Option<LockWait>,
+) -> Result<Vec<Found>, TxnError> {
+    let mut all = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(knob::tables_at_once()) {
+        let request = GetRequest {
+            index_ref: table.index_ref(),
+            route: Route::All,
+            keys: keys.to_vec(),
+            lock: if lock.is_some() { LockMode::Exclusive } else { LockMode::None },
+            wait: lock.unwrap_or(LockWait::No),
+        };
+        all.extend(txn.get(request).await?.into_iter().flatten());
+    }
+    Ok(all)
 }
 
 /// Reads one descriptor. It waits for a lock as long as for a request.
@@ -159,10 +173,26 @@ pub async fn lock<D: Descriptor>(
     key: Key,
     wait: LockWait,
 ) -> Result<Option<Locked<D>>, TxnError> {
-    let Some(found) = get(txn, D::TABLE, key, Some(wait)).await? else { return Ok(None) };
-    let value = Rc::new(D::decode(&found.row).map_err(corrupted)?);
-    pause_if_spent().await;
-    Ok(Some(Locked { value, seen: found.version }))
+    Ok(lock_all(txn, &[key], wait).await?.pop())
+}
+
+/// As [`lock`], for many descriptors with few requests. Returns those that exist.
+///
+/// # Errors
+///
+/// Those of [`lock`].
+pub async fn lock_all<D: Descriptor>(
+    txn: &Transaction,
+    keys: &[Key],
+    wait: LockWait,
+) -> Result<Vec<Locked<D>>, TxnError> {
+    let mut all = Vec::with_capacity(keys.len());
+    for found in get_all(txn, D::TABLE, keys, Some(wait)).await? {
+        let value = Rc::new(D::decode(&found.row).map_err(corrupted)?);
+        all.push(Locked { value, seen: found.version });
+        pause_if_spent().await;
+    }
+    Ok(all)
 }
 
 /// Replaces a locked descriptor with another one that has the same key.
@@ -216,11 +246,26 @@ pub async fn remove(
     key: Key,
     wait: LockWait,
 ) -> Result<bool, TxnError> {
-    let Some(found) = get(txn, table, key.clone(), Some(wait)).await? else {
-        return Ok(false);
-    };
-    edit(txn, table, key, Some((found.row, found.version)), None).await?;
-    Ok(true)
+    Ok(0 < remove_all(txn, table, &[key], wait).await?)
+}
+
+/// Removes different rows with few requests. Returns how many existed.
+///
+/// # Errors
+///
+/// Those of the reads and the writes.
+pub async fn remove_all(
+    txn: &Transaction,
+    table: SystemTable,
+    keys: &[Key],
+    wait: LockWait,
+) -> Result<usize, TxnError> {
+    let all = get_all(txn, table, keys, Some(wait)).await?;
+    let count = all.len();
+    for found in all {
+        edit(txn, table, found.key, Some((found.row, found.version)), None).await?;
+    }
+    Ok(count)
 }
 
 /// Replaces a row and its version with another row, and notes both rows for the audit log.

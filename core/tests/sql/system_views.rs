@@ -81,7 +81,7 @@ fn the_reference_has_the_source_and_the_unset_columns_of_each_view() {
         if schema != view.schema {
             schema = view.schema;
             page += &format!(
-                "\n## {schema}\n\n| view | rows | columns without a value |\n|---|---|---|\n"
+                "\n## {schema}\n\n| view | rows | columns that the test found empty |\n|---|---|---|\n"
             );
         }
         let unset = match unset_columns(&mut world, &client, view) {

@@ -6,7 +6,7 @@ from itertools import combinations
 
 from cases import DISCONNECTED, HANGS, WAITS, Case, Event, Step, has_deadlock, sqlstate
 from execute import CONFIRMATION, SETUP_STEP
-from layouts import ALTERNATIVES, DEFAULT, LOCK_ALTERNATIVES
+from layouts import ALTERNATIVES, DEFAULT, LOCK_ALTERNATIVES, Layout
 
 
 class InvalidCase(Exception):
@@ -289,26 +289,54 @@ def second_index_build(mismatch, _postgres):
     return is_second and mismatch.symptom()[1] in ("waits", "40P01")
 
 
-def detach_of_partition(mismatch, _postgres):
+def outcome_with(mismatch, postgres, replacements):
+    """Returns the class of PostgreSQL's outcome after these replacements in the setup.
+
+    Returns None if the setup stays the same, or if the case then ends before the step.
+    """
+    setup = mismatch.case.setup
+    for pattern, text in replacements:
+        setup = tuple(re.sub(pattern, text, sql) for sql in setup)
+    if postgres is None or setup == mismatch.case.setup:
+        return None
+    steps = tuple(event.step for event in mismatch.expected)
+    last = postgres.run(Case(setup, steps), Layout(is_warm=True))[len(steps) - 1 :]
+    outcome = last[0].outcomes.get(mismatch.session()) if last else None
+    return None if outcome is None else outcome_class(outcome)
+
+
+def detach_of_partition(mismatch, postgres):
     """Only PostgreSQL waits, and a partition of a referenced table or of one by hash is detached.
 
     It then drops a foreign key of the referring table to that partition. ShardForge has no such key.
     PostgreSQL also locks the table above a partition to compute the hash of a written row.
+    With ranges in place of the hash it must not wait.
     """
-    setup = str(mismatch.case)
-    tables = re.findall(r"references (\w+)", setup) + re.findall(r"table (\w+) .* by hash", setup)
     detached = re.findall(r"alter table (\w+) detach", " ".join(mismatch.code()))
-    return mismatch.symptom()[0] == "waits" and not set(tables).isdisjoint(detached)
+    if mismatch.symptom()[0] != "waits" or not detached:
+        return False
+    if not set(re.findall(r"references (\w+)", str(mismatch.case))).isdisjoint(detached):
+        return True
+    by_range = (
+        ("by hash", "by range"),
+        (r"with \(modulus 2, remainder 0\)", "from (minvalue) to (3)"),
+        (r"with \(modulus 2, remainder 1\)", "from (3) to (maxvalue)"),
+    )
+    return outcome_with(mismatch, postgres, by_range) not in (None, "waits")
 
 
-def reference_beyond_snapshot(mismatch, _postgres):
-    """At REPEATABLE READ, PostgreSQL accepts a reference to a replaced row of a partitioned table."""
-    setup = str(mismatch.case)
-    partitioned = re.findall(r"table (\w+) .* partition by", setup)
-    is_referenced = not set(re.findall(r"references (\w+)", setup)).isdisjoint(partitioned)
-    is_insert = mismatch.statement().startswith("insert") and "on conflict" not in mismatch.statement()
-    is_fixed = any("repeatable read" in code for code in mismatch.code())
-    return is_referenced and is_insert and is_fixed and mismatch.symptom() == ("succeeds", "40001")
+def reference_beyond_snapshot(mismatch, postgres):
+    """At REPEATABLE READ, PostgreSQL accepts a reference to a replaced row of a partitioned table.
+
+    It must refuse the reference if that table is a plain one, with views in place of partitions.
+    """
+    as_views = (
+        (r" partition by \w+ \(id\)", ""),
+        (r"table (\w+) partition of (\w+) .*", r"view \1 as table \2"),
+    )
+    is_refusal = mismatch.symptom() == ("succeeds", "40001") and "references" in str(mismatch.case)
+    is_insert = mismatch.statement().startswith("insert")
+    return is_refusal and is_insert and outcome_with(mismatch, postgres, as_views) == "40001"
 
 
 def has_null_id(mismatch, postgres):

@@ -24,7 +24,8 @@ pub(crate) async fn create(create: &CreateSchema, context: &ExecContext) -> Resu
     };
     let name = create.name.as_ref().map_or(&owner.name, |name| &name.text);
     check_name(name)?;
-    if lock(context, name).await?.is_some() {
+    let is_visible = catalog.schema(context.facts.database.oid, name).is_some();
+    if is_visible || lock(context, name).await?.is_some() {
         let exists = already_exists(name);
         if !create.if_not_exists {
             return Err(exists);

@@ -21,7 +21,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{
     AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnSetting, Name, ObjectKind,
-    SequenceOptions, TableConstraint, TableConstraintKind, TableSetting,
+    ObjectName, SequenceOptions, TableConstraint, TableConstraintKind, TableSetting,
 };
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::current_row::check_no_cursor;
@@ -167,6 +167,7 @@ async fn apply_all(mut change: TableChange<'_>, alter: &AlterTable) -> Result<()
 
 /// Moves a table with the sequences of its columns, or a sequence, to another schema.
 async fn set_schema(alter: &AlterTable, to: &Name, context: &ExecContext) -> Result<(), SqlError> {
+    lock_table_or_sequence(&alter.name, context).await?;
     let catalog = context.open.catalog().await?;
     let Some(found) = names::find(context, &catalog, &alter.name)? else {
         if alter.if_exists {
@@ -207,6 +208,20 @@ async fn set_schema(alter: &AlterTable, to: &Name, context: &ExecContext) -> Res
     }
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Locks the table or sequence that has a name after all waits, if there is one.
+async fn lock_table_or_sequence(name: &ObjectName, context: &ExecContext) -> Result<(), SqlError> {
+    let table = |catalog: &Catalog| match names::find(context, catalog, name)? {
+        Some(Relation::Table(table)) => Ok(Some(Rc::clone(table))),
+        _ => Ok(None), // another kind
+    };
+    let sequence = |catalog: &Catalog| match names::find(context, catalog, name)? {
+        Some(Relation::Sequence(sequence)) => Ok(Some(Rc::clone(sequence))),
+        _ => Ok(None), // another kind
+    };
+    lock::bind(context, table).await?;
+    lock::bind(context, sequence).await.map(drop)
 }
 
 /// Returns the order in which PostgreSQL performs an action: it first drops, then changes types, then adds.

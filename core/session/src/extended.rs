@@ -81,6 +81,10 @@ impl Session {
         if let Some(earlier) = self.unexecuted() {
             Box::pin(self.hold_tables(earlier)).await?;
         }
+        // After a failed Parse, a Bind must not find the earlier statement.
+        if name.is_empty() {
+            self.statements.unnamed = None;
+        }
         if self.is_of_call {
             let mut prepared = Box::pin(self.prepare_for_call(&sql)).await?;
             if self.has_closed_table(&prepared) {
@@ -487,20 +491,21 @@ impl Session {
         name: &str,
         rows_max: u32,
     ) -> Result<(), SqlError> {
-        let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
+        let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
+        if !matches!(portal.state, PortalState::Fresh)
+            && let Some(statement) = &portal.prepared.statement
+        {
+            self.check_runnable(statement)?;
+        }
 
         // The portal counts as done unless a step below stores another state.
+        let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         let state = std::mem::replace(&mut portal.state, PortalState::Done);
         let prepared = Rc::clone(&portal.prepared);
         let parameters = Rc::clone(&portal.parameters);
         let formats = portal.formats.clone();
         let completion = match state {
-            PortalState::Done => {
-                if let Some(statement) = &prepared.statement {
-                    self.check_runnable(statement)?;
-                }
-                done_again(&prepared)?
-            }
+            PortalState::Done => done_again(&prepared)?,
             PortalState::Running(cursor) => {
                 self.go_on(name, cursor, &formats, u64::from(rows_max)).await?
             }

@@ -19,6 +19,7 @@ impl Session {
     /// Handles a Query message, including ReadyForQuery.
     pub(crate) async fn simple_query(&mut self, sql: &str) -> Flow {
         self.portals.remove("");
+        self.statements.unnamed = None;
         let result = match self.begin_text(sql) {
             Ok(converted) => self.run_script(converted.as_deref().unwrap_or(sql)).await,
             Err(error) => Err(error),

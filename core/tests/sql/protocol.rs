@@ -444,6 +444,45 @@ fn a_portal_is_a_cursor() {
 }
 
 #[test]
+fn a_suspended_portal_returns_no_row_in_a_failed_block() {
+    let mut world = World::new();
+    let client = world.client();
+    let next_row = |world: &mut World| {
+        client.send(ClientRequest::Execute { portal: "p".to_owned(), rows_max: 1 });
+        client.send(ClientRequest::Sync);
+        world.run();
+        render(&client.take())
+    };
+    world.query(&client, "begin");
+    client.send(parse("", "select generate_series(1, 5)"));
+    client.send(ClientRequest::Bind {
+        portal: "p".to_owned(),
+        statement: String::new(),
+        parameter_formats: vec![],
+        parameters: vec![],
+        result_formats: vec![],
+    });
+    assert!(next_row(&mut world).starts_with("1\n"));
+    world.query(&client, "savepoint a; select 1 / 0");
+    assert!(next_row(&mut world).starts_with("ERROR 25P02"));
+    world.query(&client, "rollback to a");
+    assert!(next_row(&mut world).starts_with("2\n"));
+}
+
+#[test]
+fn a_query_or_a_failed_parse_ends_the_unnamed_statement() {
+    for message in [ClientRequest::Query("select 2".into()), parse("", "selec 2")] {
+        let mut world = World::new();
+        let client = world.client();
+        let sync = || ClientRequest::Sync;
+        let messages = [parse("", "select 1"), sync(), message, sync(), bind("", &[], &[]), sync()];
+        messages.into_iter().for_each(|message| client.send(message));
+        world.run();
+        assert!(render(&client.take()).contains("ERROR 26000"));
+    }
+}
+
+#[test]
 fn a_suspended_portal_keeps_its_snapshot() {
     for level in ["serializable", "read committed"] {
         let mut world = World::new();

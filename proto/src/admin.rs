@@ -16,7 +16,6 @@ use shardforge_core::node::admin::{
 };
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
-use shardforge_core::shard::topology::{Home, Survival};
 
 use crate::api::error::invalid;
 use crate::api::status::{self, cluster_id, node_id, version};
@@ -71,11 +70,8 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
             command(Command::SetReplicationFactor(wire::SetReplicationFactor { factor }))
         }
         OperatorRequest::SetHome(SetHome(home)) => {
-            let Home { region, survival } = home.clone().unwrap_or_default();
-            command(Command::SetHome(wire::SetHome {
-                region,
-                survives_region: survival == Survival::Region,
-            }))
+            let (region, survives_region) = status::home_to_wire(home.clone());
+            command(Command::SetHome(wire::SetHome { region, survives_region }))
         }
         OperatorRequest::SplitShard(SplitShard { shard, border }) => {
             let border = border.map(u32::from);
@@ -147,8 +143,7 @@ pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
             SetFactor(request.factor.try_into().unwrap_or(u8::MAX)).into()
         }
         Command::SetHome(wire::SetHome { region, survives_region }) => {
-            let survival = if survives_region { Survival::Region } else { Survival::Zone };
-            SetHome((!region.is_empty()).then_some(Home { region, survival })).into()
+            SetHome(status::home_from_wire(region, survives_region)).into()
         }
         Command::CancelRemoval(request) => CancelRemoval(request.node_id).into(),
         Command::FinalizeUpgrade(request) => Finalize { without: request.without }.into(),

@@ -83,6 +83,7 @@ fn status() -> ClusterStatus {
         last_seen_ms: 9,
         insecure: true,
         state: NodeState::Leaving,
+        region: "west".into(),
         zone: "east".into(),
         version_max: Some(ClusterVersion(5)),
     };
@@ -98,6 +99,7 @@ fn status() -> ClusterStatus {
         version: "1.2.3".into(),
         cluster_version: ClusterVersion(4),
         replication_factor: 3,
+        home: Some(Home { region: "west".into(), survival: Survival::Region }),
         nodes: vec![node, NodeStatus::default()],
         shards: vec![
             shard(Some(SECOND), Resizing::Merge),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shardforge_core::node::admin::{ClusterStatus, GetStatus, Init, Initialised, Resizing};
 use shardforge_core::raft::TransferStatus;
+use shardforge_core::shard::topology::{Home, Survival};
 
 use crate::data::perform;
 use crate::exit::{Exit, fail};
@@ -86,12 +87,28 @@ pub(crate) fn json(status: &ClusterStatus) -> String {
 /// Formats the status as tables.
 pub(crate) fn table(status: &ClusterStatus) -> String {
     let mut out = format!(
-        "cluster {}  version {}  cluster version {}  factor {}\n\n",
+        "cluster {}  version {}  cluster version {}  factor {}",
         status.cluster_id, status.version, status.cluster_version, status.replication_factor
     );
+    if let Some(Home { region, survival }) = &status.home {
+        let loss = if *survival == Survival::Region { "region" } else { "zone" };
+        let _ = write!(out, "  home {region}  survives the loss of a {loss}");
+    }
+    out.push_str("\n\n");
     let mut nodes = vec![
-        ["node", "live", "seen ms ago", "sql", "peer", "access", "state", "replicas", "zone"]
-            .map(String::from),
+        [
+            "node",
+            "live",
+            "seen ms ago",
+            "sql",
+            "peer",
+            "access",
+            "state",
+            "replicas",
+            "zone",
+            "region",
+        ]
+        .map(String::from),
     ];
     let replicas = || status.shards.iter().flat_map(|shard| &shard.replicas);
     for node in &status.nodes {
@@ -105,6 +122,7 @@ pub(crate) fn table(status: &ClusterStatus) -> String {
             node.state.to_string(),
             replicas().filter(|replica| replica.node == node.id).count().to_string(),
             node.zone.clone(),
+            node.region.clone(),
         ]);
     }
     rows(&mut out, &nodes);
@@ -232,6 +250,7 @@ mod tests {
         ClusterStatus {
             cluster_id: ClusterId(0xabc),
             version: "1.2.3".into(),
+            home: Some(Home { region: "east".into(), survival: Survival::Region }),
             nodes: vec![NodeStatus {
                 id: NodeId::machine(1),
                 peer_addr: "127.0.0.1:7432".into(),
@@ -282,6 +301,7 @@ mod tests {
         {
             assert!(text.contains(word), "{word} is missing in\n{text}");
         }
+        assert!(text.contains("home east  survives the loss of a region"), "{text}");
         assert!(!text.contains(" \n"), "trailing spaces in\n{text}");
     }
 }

@@ -8,7 +8,7 @@ use shardforge_core::node::admin::{
     ClusterStatus, NodeStatus, ReplicaStatus, Resizing, ShardStatus,
 };
 use shardforge_core::raft::TransferStatus;
-use shardforge_core::shard::topology::{NodeState, Replicas};
+use shardforge_core::shard::topology::{Home, NodeState, Replicas, Survival};
 use shardforge_core::sql::context::server::ConfiguredKey;
 
 use super::error::invalid;
@@ -42,6 +42,7 @@ pub fn to_wire(status: ClusterStatus, with_settings: bool) -> v1::ClusterStatusR
         version,
         cluster_version,
         replication_factor,
+        home,
         nodes,
         shards,
         alarms,
@@ -61,17 +62,32 @@ pub fn to_wire(status: ClusterStatus, with_settings: bool) -> v1::ClusterStatusR
         let (node_id, generation) = numbers(*node);
         v1::Alarm { node_id, generation, text: text.clone() }
     };
+    let (home_region, survives_region) = home_to_wire(home);
     v1::ClusterStatusResponse {
         cluster_id: cluster_id.to_string(),
         version,
         cluster_version: cluster_version.0.into(),
         replication_factor: replication_factor.into(),
+        home_region,
+        survives_region,
         nodes: nodes.into_iter().map(|node| node_to_wire(node, &alarms)).collect(),
         shards: shards.into_iter().map(shard_to_wire).collect(),
         settings: keys.iter().map(|key| (key.name.clone(), key.value.clone())).collect(),
         keys,
         alarms: alarms.iter().map(alarm).collect(),
     }
+}
+
+/// Returns the region of a home, and whether it survives the loss of a region.
+pub(crate) fn home_to_wire(home: Option<Home>) -> (String, bool) {
+    let Home { region, survival } = home.unwrap_or_default();
+    (region, survival == Survival::Region)
+}
+
+/// The inverse of [`home_to_wire`].
+pub(crate) fn home_from_wire(region: String, survives_region: bool) -> Option<Home> {
+    let survival = if survives_region { Survival::Region } else { Survival::Zone };
+    (!region.is_empty()).then_some(Home { region, survival })
 }
 
 fn node_to_wire(node: NodeStatus, alarms: &[(NodeId, String)]) -> v1::NodeStatus {
@@ -81,6 +97,7 @@ fn node_to_wire(node: NodeStatus, alarms: &[(NodeId, String)]) -> v1::NodeStatus
         node_id,
         generation,
         state: node.state.to_string(),
+        region: node.region,
         zone: node.zone,
         sql_address: node.sql_addr,
         peer_address: node.peer_addr,
@@ -143,6 +160,7 @@ pub fn from_wire(status: v1::ClusterStatusResponse) -> Result<ClusterStatus, Sql
         version: status.version,
         cluster_version: version(status.cluster_version)?,
         replication_factor: status.replication_factor.try_into().map_err(invalid)?,
+        home: home_from_wire(status.home_region, status.survives_region),
         nodes: status.nodes.into_iter().map(node_from_wire).collect::<Result<_, _>>()?,
         shards: status.shards.into_iter().map(shard_from_wire).collect::<Result<_, _>>()?,
         alarms: alarms.collect::<Result<_, _>>()?,
@@ -162,6 +180,7 @@ fn node_from_wire(node: v1::NodeStatus) -> Result<NodeStatus, SqlError> {
         last_seen_ms: node.last_seen_ms,
         insecure: node.insecure,
         state: state.ok_or_else(|| invalid("unknown state of a node"))?,
+        region: node.region,
         zone: node.zone,
         version_max: node.max_cluster_version.map(version).transpose()?,
     })

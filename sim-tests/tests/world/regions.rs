@@ -54,6 +54,12 @@ fn timed(world: &mut World, session: &Puppet, sql: &str) -> (String, u32) {
 }
 
 #[test]
+fn a_home_is_accepted_just_after_init() {
+    let world = &mut start(3, |cluster| cluster.config.region = "west".to_owned());
+    assert_eq!(set_home(world, "west", Survival::Zone), Ok(()));
+}
+
+#[test]
 fn writes_resume_within_ten_seconds_after_the_loss_of_the_home_region() {
     let world = &mut spread(&["west/b", "east/a", "east/b", "north/a"]);
     assert!(set_home(world, "south", Survival::Region).unwrap_err().contains("--region south"));

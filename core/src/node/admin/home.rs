@@ -7,7 +7,11 @@ use super::call::{Reply, refused};
 use crate::node::shared::Shared;
 use crate::node::topology;
 use shardforge_base::id::NodeId;
-use shardforge_kv::shard::topology::{Home, NodeState, Survival, Topology};
+use shardforge_kv::knob;
+use shardforge_kv::shard::topology::{Home, NodeRecord, NodeState, Survival, Topology};
+
+/// Rounds of the topology for which a new home waits. A node without `--region` never records one.
+const REGION_ROUNDS_MAX: usize = 8;
 
 /// Sets the home region, or removes it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -16,12 +20,27 @@ pub struct SetHome(pub Option<Home>);
 impl SetHome {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
         reply.answer_later(shared, async move |shared, _| {
+            if self.0.is_some() {
+                await_regions(shared).await;
+            }
             topology::edit(shared, |topology| {
                 topology.home.clone_from(&self.0);
                 check(topology).map_err(refused)
             })
             .await
         });
+    }
+}
+
+/// Waits until all nodes are active and have recorded their regions, or for a few rounds. A node does that soon after its start.
+async fn await_regions(shared: &Shared) {
+    for _ in 0..REGION_ROUNDS_MAX {
+        let is_pending =
+            |record: &NodeRecord| record.state == NodeState::Joining || record.region.is_empty();
+        if !shared.topology().members().any(|(_, record)| is_pending(record)) {
+            return;
+        }
+        shared.step.sleep(knob::topology_round_every()).await;
     }
 }
 

@@ -18,7 +18,7 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, NodeId, ShardId};
 use shardforge_kv::raft::{Role, TransferStatus};
 
-use shardforge_kv::shard::topology::{NodeState, Replicas, Topology};
+use shardforge_kv::shard::topology::{Home, NodeState, Replicas, Topology};
 use shardforge_sql::context::server::ConfiguredKey;
 
 use shardforge_kv::storage::log::LogPosition;
@@ -42,6 +42,8 @@ pub struct ClusterStatus {
     pub cluster_version: ClusterVersion,
     /// The number of voters that a data shard should have.
     pub replication_factor: u8,
+    /// The region of the leaders, if one is set.
+    pub home: Option<Home>,
     /// All nodes that are not removed.
     pub nodes: Vec<NodeStatus>,
     /// All shards.
@@ -70,6 +72,8 @@ pub struct NodeStatus {
     pub insecure: bool,
     /// The stage of its membership.
     pub state: NodeState,
+    /// Its region. Empty if it has none.
+    pub region: String,
     /// Its zone. Empty if it has none.
     pub zone: String,
     /// The newest cluster version that its program supports. `None` if it does not answer.
@@ -180,6 +184,7 @@ pub(in super::super) fn known_status(shared: &Shared) -> ClusterStatus {
             sql_addr: member.sql_addr,
             insecure: member.insecure,
             state: topology.state(id).unwrap_or_default(),
+            region: topology.region(id).to_owned(),
             zone: topology.nodes.get(&id).map(|record| record.zone.clone()).unwrap_or_default(),
             version_max: match id == shared.me() {
                 true => Some(shared.config.version_max),
@@ -196,6 +201,7 @@ pub(in super::super) fn known_status(shared: &Shared) -> ClusterStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_version: topology.version,
         replication_factor: topology.factor,
+        home: topology.home.clone(),
         nodes: nodes.collect(),
         alarms: shared
             .recovery

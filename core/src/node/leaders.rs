@@ -57,14 +57,15 @@ pub(super) fn learn(shared: &Shared, from: NodeId, report: &HealthReport) {
     }
 }
 
-/// Transfers the leadership of a shard together with its locks.
-pub(super) async fn hand_over(shared: &Shared, host: &ShardHost, to: NodeId) {
+/// Transfers the leadership of a shard together with its locks. `reason` is a sentence for the log.
+pub(super) async fn hand_over(shared: &Shared, host: &ShardHost, to: NodeId, reason: &str) {
     let Some((term, locks)) = host.replica.resign(to).await else { return };
     if host.group.leads() == Some(term) {
         if !locks.is_empty() {
             shared.send(to, &PeerMessage::Locks(host.shard, term, locks));
         }
-        shared.log(LogLevel::Info, format!("{}: handing the leadership to {to}", host.shard));
+        let shard = host.shard;
+        shared.log(LogLevel::Info, format!("{shard}: handing the leadership to {to}: {reason}"));
         host.group.transfer_leader(to);
     }
 }
@@ -114,10 +115,11 @@ pub(super) fn give(shared: &Rc<Shared>, shard: ShardId, to: NodeId) {
     }
 }
 
-fn begin_hand_over(shared: &Rc<Shared>, host: Rc<ShardHost>, to: NodeId, reason: &str) {
-    shared.log(LogLevel::Info, format!("{to} should lead {}: {reason}", host.shard));
+/// Runs [`hand_over`] as a task.
+pub(super) fn begin_hand_over(shared: &Rc<Shared>, host: Rc<ShardHost>, to: NodeId, reason: &str) {
     let shared = Rc::clone(shared);
-    shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
+    let reason = reason.to_owned();
+    shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to, &reason).await });
 }
 
 /// Ends the window of the rates if it is over. `begun` is the number of all transactions of this node.

@@ -169,11 +169,7 @@ fn gather_leaders(shared: &Rc<Shared>, [low, high]: Parents) {
         && high.replica.is_serving()
         && moves::is_fit(shared, &high, to)
     {
-        let shared = Rc::clone(shared);
-        shared
-            .step
-            .clone()
-            .spawn_detached(async move { leaders::hand_over(&shared, &high, to).await });
+        leaders::begin_hand_over(shared, high, to, "it leads the other shard of a merge");
     }
 }
 

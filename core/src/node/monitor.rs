@@ -10,7 +10,7 @@ use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::elections::{self, Elections};
 use super::host::ShardHost;
-use super::leaders::hand_over;
+use super::leaders::begin_hand_over;
 use super::links::{self, PeerRoute};
 use super::membership::Peer;
 use super::message::PeerMessage;
@@ -532,11 +532,9 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
 
 /// Transfers the leadership of a shard if a better leader exists. Returns that node.
 pub(super) fn fail_over(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<NodeId> {
-    let (to, _) = better_leader(shared, host)?;
+    let (to, reason) = better_leader(shared, host)?;
     if host.replica.is_serving() && !host.store.condition.is_damaged() {
-        let shared = Rc::clone(shared);
-        let host = Rc::clone(host);
-        shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
+        begin_hand_over(shared, Rc::clone(host), to, &format!("this node {reason}"));
     } else {
         host.group.transfer_leader(to);
     }

@@ -140,7 +140,7 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
     match next_step(shared, host, record) {
         Progress::Wait => None,
         Progress::Transfer(to) => {
-            leaders::hand_over(shared, host, to).await;
+            leaders::hand_over(shared, host, to, "the shard moves away from this node").await;
             None
         }
         Progress::Change(change) => {
@@ -152,16 +152,17 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
         }
         Progress::Done => {
             // The group has reached its target. Record the end of the move in the topology.
-            let revision = record.moving.as_ref()?.revision;
+            let moving = record.moving.as_ref()?;
             shardforge_kv::mark!(MoveSettling, shard);
             let mark_placed = |topology: &mut Topology| {
-                topology.mark_placed(shard, revision);
+                topology.mark_placed(shard, moving.revision);
                 Ok(())
             };
             topology::edit(shared, mark_placed).await.ok()?;
             let voters: Vec<String> =
                 record.target().voters.iter().map(NodeId::to_string).collect();
-            shared.log(LogLevel::Info, format!("{shard} has the voters {}", voters.join(", ")));
+            let text = format!("{shard} has the voters {}", voters.join(", "));
+            shared.log(LogLevel::Info, format!("{text}; reason of the move: {}", moving.reason));
             None
         }
     }

@@ -50,7 +50,8 @@ fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
     let spread = led(world);
     assert!(spread.iter().all(|count| (2..=5).contains(count)), "{spread:?}");
     let handovers = |world: &World| {
-        let lines = world.trace().lines().iter().filter(|line| line.contains("should lead"));
+        let lines =
+            world.trace().lines().iter().filter(|line| line.contains("handing the leadership"));
         Vec::from_iter(lines.cloned())
     };
     let before = handovers(world);

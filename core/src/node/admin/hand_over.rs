@@ -26,7 +26,7 @@ impl HandOver {
             let to = voters
                 .find(|to| is_wanted(to) && moves::is_fit(shared, &host, *to))
                 .ok_or_else(impossible)?;
-            leaders::hand_over(shared, &host, to).await;
+            leaders::hand_over(shared, &host, to, "an operator wants it").await;
             Ok(())
         });
     }

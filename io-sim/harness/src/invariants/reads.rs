@@ -1,7 +1,7 @@
 //! Compares each response to a read with the model, and records that its result must not change.
 
 use bytes::Bytes;
-use shardforge_core::base::id::{ShardId, TxnId};
+use shardforge_core::base::id::{IndexId, ShardId, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::version::{changes_identity, is_exclusive, successor};
@@ -254,7 +254,10 @@ impl Model {
                     }
                     LockAnswer::Ended { .. } | LockAnswer::Outdated => {}
                 }
-                if matches!(body.target, LockTarget::Row { .. }) {
+                // An entry of an index has no identity, so a reference may lock the next entry with its key (decision 1300).
+                let is_next_entry = body.read.index_ref.index != IndexId(0)
+                    && matches!(answer, LockAnswer::Locked(Some(_), _));
+                if matches!(body.target, LockTarget::Row { .. }) && !is_next_entry {
                     snapshot.check_identity(key, versions, answer)?;
                 }
             }

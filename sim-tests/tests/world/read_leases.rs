@@ -183,8 +183,8 @@ fn a_revoke_outwaits_the_catalog_lease_of_a_node_that_is_cut_off() {
     assert_eq!([false, true].map(answer_after_revoke), ["42501"; 2]);
 }
 
-#[test]
-fn the_node_of_a_revoke_ends_its_own_catalog_lease() {
+/// Returns what a node with a copy answers after a REVOKE at that node.
+fn answer_after_local_revoke() -> String {
     const ONE_ROW: &str = "SELECT price FROM items WHERE id = 1";
     let (mut world, writer, reader) = begin();
     let world = &mut world;
@@ -195,15 +195,21 @@ fn the_node_of_a_revoke_ends_its_own_catalog_lease() {
     revoker.run(world, "BEGIN; REVOKE SELECT ON items FROM app");
     (0..2).for_each(|_| assert_eq!(reader.ask(world, ONE_ROW), "1"));
     revoker.run(world, "COMMIT");
-    assert_eq!(reader.ask(world, ONE_ROW), "42501");
+    reader.ask(world, ONE_ROW)
+}
+
+#[test]
+fn the_node_of_a_revoke_ends_its_own_catalog_lease() {
+    assert_eq!(answer_after_local_revoke(), "42501");
 }
 
 #[cfg(planted)]
 #[test]
-fn planted_b347_and_b348_let_a_node_read_after_a_revoke() {
+fn planted_b347_b348_and_b350_let_a_node_read_after_a_revoke() {
     use shardforge_core::probe::with_bug;
     assert_eq!(with_bug(347, || answer_after_revoke(false)), "1");
     assert_eq!(with_bug(348, || answer_after_revoke(true)), "1");
+    assert_eq!(with_bug(350, answer_after_local_revoke), "1");
 }
 
 #[cfg(planted)]

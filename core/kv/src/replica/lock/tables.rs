@@ -102,6 +102,9 @@ impl LockTable {
             return Err(ReplicaError::Limit("waiters of one lock".to_owned()));
         } else {
             needs_report = mode.closes_from().is_some();
+            for place in queue.iter_mut().filter(|place| !body.held.excludes(place.mode)) {
+                place.forget_user(txn.id);
+            }
             let at = queue.iter().position(|place| body.held.excludes(place.mode));
             let place = TableWaiter { txn: txn.id, mode, users: (!needs_report).then(Vec::new) };
             queue.insert(at.unwrap_or(queue.len()), place);
@@ -249,5 +252,15 @@ impl LockTable {
 impl TableWaiter {
     fn is_ready(&self) -> bool {
         self.users.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Removes a reported holder that has returned to a savepoint since. Only a new report can show that none is left.
+    fn forget_user(&mut self, txn: TxnId) {
+        if let Some(users) = &mut self.users
+            && let Ok(at) = users.binary_search(&txn)
+        {
+            users.remove(at);
+            self.users.take_if(|users| users.is_empty());
+        }
     }
 }

@@ -408,6 +408,9 @@ impl<'a> TableWriter<'a> {
         if self.converts() {
             return self.update_converted(old, new).await;
         }
+        if !self.new_entries.is_empty() {
+            Box::pin(self.finish_row()).await?;
+        }
         self.check(privilege::UPDATE, new).await?;
 
         // A row that now belongs to another partition moves there.
@@ -496,6 +499,9 @@ impl<'a> TableWriter<'a> {
     /// Deletes a row whose BEFORE triggers have fired.
     /// `kind` is `Move` if the row goes to another partition. The result is always true, because AFTER triggers cannot reject a row.
     async fn remove(&mut self, old: &OldRow, kind: WriteKind) -> Result<bool, SqlError> {
+        if !self.new_entries.is_empty() {
+            Box::pin(self.finish_row()).await?;
+        }
         self.check_unchanged(old, "deleted").await?;
         self.publish(Some(old), None).await?;
         let hash = self.access.hash_of(&old.values, &old.key)?;

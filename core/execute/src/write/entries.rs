@@ -151,8 +151,9 @@ impl TableWriter<'_> {
         self.context.charge(entry_bytes(key))
     }
 
-    /// Checks the last row at once, if it has a new entry of a constraint that is not deferrable.
-    async fn finish_row(&mut self) -> Result<(), SqlError> {
+    /// Checks the rows so far, if the last one has a new entry of a constraint that is not deferrable. Call it before a row
+    /// loses its entries, because an earlier row of the statement may conflict with them.
+    pub(super) async fn finish_row(&mut self) -> Result<(), SqlError> {
         let mut last = self.new_entries.iter().rev().take(self.access.descriptor.indexes.len());
         let is_due =
             last.any(|(access, at, _)| access.descriptor.indexes[*at].options.deferred.is_none());

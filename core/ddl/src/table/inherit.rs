@@ -163,6 +163,8 @@ pub(crate) async fn replaced(
     };
     let new = Rc::new(new.clone());
     let needed = needed_for_partitions(old, &new, how);
+    // The pending events of a partition do not prevent ENABLE or DISABLE TRIGGER above it.
+    let only_switches = !how.switched.is_empty() && against == TableLockMode::ShareRowExclusive;
 
     // Lock each child and repeat the change. `finish` passes it on to the children of that child.
     for oid in children {
@@ -172,9 +174,13 @@ pub(crate) async fn replaced(
                 let message = "cannot alter temporary tables of other sessions";
                 return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
             }
-            Ok(catalog.table_by_oid(oid).cloned())
+            Ok(Vec::from_iter(catalog.table_by_oid(oid).cloned()))
         };
-        let Some(locked) = lock::bind_against(context, against, find).await? else { continue };
+        let mut locked = match only_switches {
+            true => lock::bind_beside_events(context, Some(against), &find).await?,
+            false => lock::bind_all(context, Some(against), &find).await?,
+        };
+        let Some(locked) = locked.pop() else { continue };
         let mut change = TableChange::new(context, locked);
         change.recursion = Recursion { only: false, ..how.clone() };
         // A table with several parents is reached several times, but its columns are altered only once.

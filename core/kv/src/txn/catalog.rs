@@ -43,6 +43,7 @@ impl Transaction {
     /// do not change these, so a refresh would not find their writes. The same holds for the rows of a new partition.
     /// Call it if the grant has another catalog version.
     pub(super) async fn check_read_tables(&self, grant: Grant) -> Result<(), TxnError> {
+        let unused = BTreeSet::from_iter(self.state.borrow().locked_tables.unused.iter().copied());
         let (tables, old) = {
             let state = self.state.borrow();
             // The running statement may read these later. A fence protects those that it writes.
@@ -50,7 +51,6 @@ impl Transaction {
                 .table_uses()
                 .into_iter()
                 .filter(|(_, held)| held.iter().all(|mode| mode < TableLockMode::RowExclusive));
-            let unused = BTreeSet::from_iter(&state.locked_tables.unused);
             let used = used.filter(|(table, _)| !unused.contains(table));
             let all = state.reads.tables().chain(used.map(|(table, ..)| table));
             let mut tables = BTreeSet::from_iter(all);
@@ -62,7 +62,8 @@ impl Transaction {
             });
             (tables, Grant::derived(state.at, state.catalog_version))
         };
-        let locked = Vec::from_iter(self.table_uses().into_iter().map(|(table, _)| table));
+        let mut locked = Vec::from_iter(self.table_uses().into_iter().map(|(table, _)| table));
+        locked.retain(|table| !unused.contains(table));
         let is_needed = self.options.isolation != Isolation::ReadCommitted
             && !(tables.is_empty() && locked.is_empty());
         let Some(definitions) = self.source.definitions.get().filter(|_| is_needed) else {

@@ -32,6 +32,10 @@ class Mismatch:
         steps = [event.step for event in self.expected[:-1]] + [self.actual.step]
         return [step.sql for step in steps if step.session == self.session()][-1]
 
+    def statement_code(self):
+        """As `statement`. A call of the routine becomes the text of the case."""
+        return str(self.case) if "routine()" in self.statement() else self.statement()
+
     def code(self):
         """Returns the statements of all steps so far. A call of the routine becomes its text."""
         routine = " ".join(sql for sql in self.case.setup if "function routine()" in sql)
@@ -118,9 +122,7 @@ def hidden_row(mismatch, _postgres):
 
     PostgreSQL 18.6 updates that row, also for a role that may only use the view.
     """
-    statement = mismatch.statement()
-    code = str(mismatch.case) if "routine()" in statement else statement
-    is_upsert = re.search(r"insert into \w+_view .* do update", code)
+    is_upsert = re.search(r"insert into \w+_view .* do update", mismatch.statement_code())
     return bool(is_upsert) and mismatch.symptom()[1] == "55000"
 
 
@@ -171,7 +173,7 @@ def waiting_key_share(mismatch, _postgres):
 
     PostgreSQL ignores these clauses when it locks the later versions of an updated row.
     """
-    is_impatient = re.search(r"for key share (nowait|skip locked)", mismatch.statement())
+    is_impatient = re.search(r"for key share (nowait|skip locked)", mismatch.statement_code())
     updates = any(re.search(r"update|merge", code) for code in mismatch.code()[:-1])
     return bool(is_impatient) and updates and mismatch.symptom()[0] == "waits"
 
@@ -246,16 +248,33 @@ def futile_wait(mismatch, postgres):
 
 
 def later_row_first(mismatch, postgres):
-    """PostgreSQL stops at an exclusion constraint. Without these it has the tested outcome.
+    """PostgreSQL stops at an exclusion constraint or a deferrable key. Without these it has the tested outcome.
 
-    ShardForge checks the unique keys of a batch of rows before their exclusion constraints.
+    ShardForge checks a batch of rows for one kind of constraint after the other.
     """
-    setup = tuple(sql for sql in mismatch.case.setup if " exclude using " not in sql)
-    if postgres is None or setup == mismatch.case.setup or mismatch.symptom()[0] != "23P01":
+    is_late = re.compile(r" exclude using |add unique .* deferrable").search
+    setup = tuple(sql for sql in mismatch.case.setup if not is_late(sql))
+    wanted, found = mismatch.symptom()
+    if postgres is None or setup == mismatch.case.setup or wanted not in ("23P01", "23505", "waits"):
         return False
     tested = mismatch.expected[:-1] + [mismatch.actual]
-    is_stopped = mismatch.symptom()[1] in ("23505", "waits")
+    is_stopped = found in ("23505", "waits")
     return is_stopped and postgres.run(replace(mismatch.case, setup=setup), DEFAULT, tested) == tested
+
+
+def undone_second_change(mismatch, postgres):
+    """Only the tested server waits. Its blocker has changed a table before a savepoint, and has undone a later change.
+
+    That transaction keeps its locks. PostgreSQL must wait too if ROLLBACK TO is left out.
+    """
+    steps = [event.step for event in mismatch.expected]
+    undone = r"alter table (t\d).*; savepoint s; .*alter table \1.*; rollback to s"
+    by_session = ("; ".join(own.sql for own in steps if own.session == step.session) for step in steps)
+    if postgres is None or mismatch.symptom()[1] != "waits" or not any(re.search(undone, sql) for sql in by_session):
+        return False
+    kept = tuple(step for step in steps if not step.sql.startswith("rollback to"))
+    last = postgres.run(replace(mismatch.case, steps=kept))[len(kept) - 1 :]
+    return bool(last) and last[0].outcomes.get(mismatch.session()) == WAITS
 
 
 def needless_refusal(mismatch, _postgres):
@@ -326,17 +345,17 @@ def detach_of_partition(mismatch, postgres):
 
 
 def reference_beyond_snapshot(mismatch, postgres):
-    """At REPEATABLE READ, PostgreSQL accepts a reference to a replaced row of a partitioned table.
+    """At REPEATABLE READ, PostgreSQL checks a reference to a partitioned table beyond the snapshot.
 
-    It must refuse the reference if that table is a plain one, with views in place of partitions.
+    It must give 40001 too if that table is a plain one, with views in place of partitions.
     """
     as_views = (
         (r" partition by \w+ \(id\)", ""),
         (r"table (\w+) partition of (\w+) .*", r"view \1 as table \2"),
     )
-    is_refusal = mismatch.symptom() == ("succeeds", "40001") and "references" in str(mismatch.case)
-    is_insert = mismatch.statement().startswith("insert")
-    return is_refusal and is_insert and outcome_with(mismatch, postgres, as_views) == "40001"
+    wanted, found = mismatch.symptom()
+    is_refusal = wanted in ("succeeds", "23503") and found == "40001" and "references" in str(mismatch.case)
+    return is_refusal and outcome_with(mismatch, postgres, as_views) == "40001"
 
 
 def has_null_id(mismatch, postgres):
@@ -410,6 +429,7 @@ RULES = (
     avoided_deadlock,
     futile_wait,
     later_row_first,
+    undone_second_change,
 )
 
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the packages that ShardForge needs and that are missing on this machine. Requires Debian 12 or
-# newer with git and Rust 1.95 or newer.
+# newer with git and Rust 1.100 or newer.
 #
 #     scripts/setup.sh [--yes] [--for sim|server|test]...
 #
@@ -75,7 +75,6 @@ test|has_module pip|python3-pip|installs the messages of OpenTelemetry for the t
 test|has_libpython|libpython3-dev|the collector of that test is linked with this library
 test|has openssl|openssl|checks the certificates of nodes
 test|has chromium|chromium|shows the web console to its tests
-test|has npm|npm|installs Playwright and axe-core, which drive that browser
 test|has curl|curl|calls the HTTP API
 test|has /usr/sbin/haproxy|haproxy|the load balancer in the test of planned restarts
 test|has jq|jq|reads JSON in the commands of the guides
@@ -131,10 +130,10 @@ if [[ ${#missing[@]} -gt 0 ]]; then
 fi
 
 # Rust may come from rustup or from the distribution. Only check its version.
-has cargo || die "cargo not found: install Rust 1.95 or newer (https://rustup.rs)"
+has cargo || die "cargo not found: install Rust 1.100 or newer (https://rustup.rs)"
 version=$(rustc --version | cut -d' ' -f2)
-[[ $(printf '1.95.0\n%s\n' "${version%%-*}" | sort -V | head -n 1) == 1.95.0 ]] ||
-    die "Rust $version is too old: install 1.95 or newer (rustup update stable)"
+[[ $(printf '1.100.0\n%s\n' "${version%%-*}" | sort -V | head -n 1) == 1.100.0 ]] ||
+    die "Rust $version is too old: install 1.100 or newer (rustup update stable)"
 
 if [[ $groups == *" server "* ]]; then
     "$(dirname -- "${BASH_SOURCE[0]}")/rocksdb-archive.sh" || log "continuing without the RocksDB archive"

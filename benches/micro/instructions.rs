@@ -132,8 +132,8 @@ impl Case {
             .arg(format!("--callgrind-out-file={}", profile.display()))
             .arg(env::current_exe().expect("the program has a path"))
             .args(["--run", self.name])
-            // Otherwise the allocator returns pages at times that depend on the clock.
-            .env("MALLOC_CONF", "dirty_decay_ms:-1,muzzy_decay_ms:-1")
+            // Otherwise the allocator returns pages and trims its caches at times that depend on the clock.
+            .env("MALLOC_CONF", "dirty_decay_ms:-1,muzzy_decay_ms:-1,tcache_gc_incr_bytes:1099511627776")
             .status()
             .expect("valgrind runs (scripts/setup.sh installs it)");
         assert!(status.success(), "{} has failed", self.name);

@@ -73,8 +73,7 @@ const LICENCES: &[&str] = &[
 ];
 
 /// Crates with another licence that was checked individually. The same list as in `deny.toml`.
-const LICENCE_EXCEPTIONS: &[(&str, &str)] =
-    &[("x509-certificate", "MPL-2.0"), ("libfuzzer-sys", "NCSA")];
+const LICENCE_EXCEPTIONS: &[(&str, &str)] = &[("libfuzzer-sys", "NCSA")];
 
 #[test]
 fn the_core_links_nothing_impure() {

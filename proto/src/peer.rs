@@ -90,8 +90,8 @@ pub fn to_wire(frame: PeerFrame) -> v1::Frame {
 /// Compresses a frame if it is large, and becomes smaller so.
 pub fn compressed(frame: v1::Frame) -> v1::Frame {
     let bytes = frame.encoded_len();
-    let block =
-        (PLAIN_BYTES_MAX < bytes).then(|| lz4_flex::compress_prepend_size(&frame.encode_to_vec()));
+    let block = (PLAIN_BYTES_MAX < bytes)
+        .then(|| lz4_flex::block::compress_prepend_size(&frame.encode_to_vec()));
     block
         .filter(|block| block.len() < bytes - bytes / 8)
         .map_or(frame, |block| v1::Frame { compressed: block.into(), ..Default::default() })
@@ -101,7 +101,7 @@ fn decompressed(block: &[u8]) -> Option<v1::Frame> {
     let (bytes, rest) = lz4_flex::block::uncompressed_size(block).ok()?;
     // A byte of LZ4 stands for at most 255.
     let plain = (bytes <= limit::PEER_FRAME_BYTES_MAX.min(255 * rest.len()))
-        .then(|| lz4_flex::decompress(rest, bytes))?;
+        .then(|| lz4_flex::block::decompress(rest, bytes))?;
     v1::Frame::decode(bytes::Bytes::from(plain.ok()?))
         .ok()
         .filter(|frame| frame.compressed.is_empty())

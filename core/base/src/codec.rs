@@ -153,9 +153,9 @@ pub fn put_blob(out: &mut impl BufMut, bytes: &[u8]) {
 pub fn to_versioned<T: Serialize>(format: Format, value: &T) -> Bytes {
     let mut out = Vec::with_capacity(128); // most messages are shorter
     out.push(format.version);
-    let bytes = postcard::to_extend(value, out);
-    assert!(bytes.is_ok(), "a value cannot be serialised: {:?}", bytes.err());
-    bytes.unwrap_or_default().into()
+    let outcome = postcard::to_extend(value, &mut out);
+    assert!(outcome.is_ok(), "a value cannot be serialised: {outcome:?}");
+    out.into()
 }
 
 /// Decodes a value encoded by [`to_versioned`]. Never panics, whatever the bytes are. Extra bytes after the value are

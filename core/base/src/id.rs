@@ -23,29 +23,45 @@ macro_rules! id {
 
 id!(
     /// A shard and its Raft group. `s0` is the system shard.
-    ShardId(u32), "s");
+    ShardId(u32),
+    "s"
+);
 id!(
     /// A field of requests and commands that is always 1, because the interval of a shard never changes.
-    Epoch(u64), "e");
+    Epoch(u64),
+    "e"
+);
 id!(
     /// Counts the starts of a node. It is raised and stored durably at every start, and every message to another node
     /// contains it.
-    Incarnation(u64), "i");
+    Incarnation(u64),
+    "i"
+);
 id!(
     /// A client connection, unique within an incarnation of a node.
-    SessionId(u64), "c");
+    SessionId(u64),
+    "c"
+);
 id!(
     /// A table. Identifiers are never used twice, and those below 100 belong to system tables.
-    TableId(u32), "tab");
+    TableId(u32),
+    "tab"
+);
 id!(
     /// An index of a table. 0 is the table's own rows, in the order of the primary key.
-    IndexId(u32), "ix");
+    IndexId(u32),
+    "ix"
+);
 id!(
     /// Connects a request with its response when core and shell exchange effects and inputs.
-    Token(u64), "k");
+    Token(u64),
+    "k"
+);
 id!(
     /// A part of a node with a thread of its own. The cells of a node are numbered from 0.
-    CellId(usize), "cell-");
+    CellId(usize),
+    "cell-"
+);
 
 /// The cell with the replicas, the log and the links to other nodes. All other cells only run sessions.
 pub const STORAGE_CELL: CellId = CellId(0);

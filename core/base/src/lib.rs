@@ -34,6 +34,9 @@
 
 #![forbid(unsafe_code)]
 
+// It has no code, and selects the features of the libraries.
+use shardforge_features as _;
+
 pub mod auth;
 pub mod border;
 pub mod budget;

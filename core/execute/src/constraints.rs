@@ -52,7 +52,7 @@ pub fn rules<'a>(access: &'a TableAccess, context: &ExecContext) -> Result<&'a R
 }
 
 /// Returns the positions of CHECK constraints in the order of their names. PostgreSQL evaluates them in this order.
-pub fn check_order(checks: &[CheckDescriptor]) -> SmallVec<[usize; 2]> {
+pub fn check_order(checks: &[CheckDescriptor]) -> SmallVec<usize, 2> {
     let mut order = SmallVec::from_iter(0..checks.len());
     order.sort_unstable_by_key(|at: &usize| &checks[*at].name);
     order

@@ -41,7 +41,7 @@ enum RangeTest {
 }
 
 /// The keys of rows, each with the numbers of the ranges that contain it.
-type FoundKeys = BTreeMap<Key, SmallVec<[u32; 4]>>;
+type FoundKeys = BTreeMap<Key, SmallVec<u32, 4>>;
 
 /// A search that has not begun.
 #[derive(Clone, Debug)]

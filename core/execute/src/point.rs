@@ -96,7 +96,7 @@ fn locate(
         Operand::Param(number) => parameters.get(*number).cloned(),
         Operand::Const(value) => Some(value.clone()),
     };
-    let values: SmallVec<[Datum; 2]> = key.iter().map(value).collect::<Option<_>>()?;
+    let values: SmallVec<Datum, 2> = key.iter().map(value).collect::<Option<_>>()?;
     if values.iter().any(Datum::is_null) {
         return None;
     }

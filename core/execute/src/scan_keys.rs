@@ -26,7 +26,7 @@ pub(crate) fn key_value(value: &Datum, ty: &DataType) -> Option<Datum> {
 }
 
 /// The end of a range in one or more columns, and whether the range includes it.
-pub(crate) type KeyBound = Option<(SmallVec<[Datum; 1]>, bool)>;
+pub(crate) type KeyBound = Option<(SmallVec<Datum, 1>, bool)>;
 
 /// Evaluates one end of a range. `None` is an open end. `tail` has values of the following key columns, which count up to the first NULL.
 pub(crate) async fn bound(
@@ -34,7 +34,7 @@ pub(crate) async fn bound(
     run: &PlanState,
 ) -> Result<KeyBound, SqlError> {
     let Some(bound) = bound else { return Ok(None) };
-    let mut values = SmallVec::from_buf([run.value(&bound.value).await?]);
+    let mut values = SmallVec::from([run.value(&bound.value).await?]);
     if !bound.tail.is_empty() {
         values.extend(
             run.values(&bound.tail, &[]).await?.into_iter().take_while(|value| !value.is_null()),

@@ -294,7 +294,7 @@ pub(crate) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
             let ty = catalog.user_type(context.facts.database.oid, path, schema, name)?;
             // A domain has the type of its base.
             let is_named = matches!(&ty, DataType::Row(row) if row.name == *name);
-            Some(ty.oid()).filter(|_| is_named)
+            is_named.then_some(ty.oid())
         },
     ))
 }

@@ -83,7 +83,7 @@ impl Session {
         };
         let mut undone = Ok(());
         // The cursor of an outdated statement ends before its writes are undone.
-        let result = Some(result).filter(|_| outcome == Ok(EarlyOutcome::Confirmed));
+        let result = (outcome == Ok(EarlyOutcome::Confirmed)).then_some(result);
         if result.is_none() {
             assert!(self.replies.rewind(mark), "the rows of an early statement were sent");
             open.volatile.give_back(draws, &self.sequences, &self.services.common.numbers);

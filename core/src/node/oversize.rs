@@ -26,7 +26,7 @@ const REQUESTS_PER_COMMIT_MAX: u64 = 50;
 /// Runs until the node halts.
 pub(super) async fn watch(shared: Rc<Shared>) {
     let mut since = shared.step.now().mono;
-    for round in 1_u64.. {
+    for round in 1..=u64::MAX {
         shared.step.sleep(knob::split_check_every()).await;
         let hosts = shared.all_hosts();
         if round.is_multiple_of(knob::split_load_checks()) {

@@ -175,7 +175,7 @@ pub(super) async fn activate(shared: &Rc<Shared>) {
 /// replicas. Runs until the node halts.
 pub(super) async fn maintain(shared: Rc<Shared>) {
     let mut change = None::<TaskHandle<()>>;
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let earlier = shared.topology().revision;
         shared.step.sleep(knob::topology_round_every()).await;
         if round % knob::topology_measure_rounds() == 0 {

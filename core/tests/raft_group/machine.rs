@@ -107,7 +107,7 @@ impl StateMachine for MachineHandle {
         let mut state = self.0.state.borrow().clone();
         state.padding = vec![7; 250];
         let applied = state.applied();
-        let bytes = postcard::to_stdvec(&state).expect("state serialises");
+        let bytes = postcard::to_vec(&state).expect("state serialises");
         let chunks = bytes.chunks(100).rev().map(Bytes::copy_from_slice).collect();
         let meta = SnapshotMeta { last: applied.position, membership: applied.membership };
         let source = Box::new(Source { chunks });

@@ -352,7 +352,7 @@ impl World {
 
     fn send(&mut self, from: usize, to: NodeId, message: RaftMessage) {
         self.summary.messages += 1;
-        let bytes = postcard::to_stdvec(&message).expect("messages serialise");
+        let bytes = postcard::to_vec(&message).expect("messages serialise");
         self.trace(&[self.now.0, from as u64, u64::from(to.0), stable_hash(&bytes)]);
         let message: RaftMessage = postcard::from_bytes(&bytes).expect("messages deserialise");
         let Some(to) = self.nodes.iter().position(|node| node.id == to) else { return };

@@ -60,7 +60,7 @@ fn tls_settings(files: &TlsFiles) -> Fallible<rustls::ClientConfig> {
         )
         .into());
     }
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = shardforge_client::crypto_provider();
     let builder = rustls::ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);

@@ -75,9 +75,7 @@ impl ClientConfig {
         for root in CertificateDer::pem_slice_iter(pem) {
             roots.add(root.map_err(io::Error::other)?).map_err(io::Error::other)?;
         }
-        let builder = rustls::ClientConfig::builder_with_provider(Arc::new(
-            rustls::crypto::ring::default_provider(),
-        ));
+        let builder = rustls::ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         Ok(self.with_tls(builder.with_root_certificates(roots).with_no_client_auth()))
     }
@@ -111,4 +109,13 @@ async fn secured(
     let host = address.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     Ok(Box::new(connector.connect(name, plain(address).await?).await?))
+}
+
+/// Returns the algorithms for TLS in the client and in the server. They lack a post-quantum key exchange.
+#[expect(
+    deprecated,
+    reason = "the other provider of rustls is a library in C, which deny.toml bans"
+)]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

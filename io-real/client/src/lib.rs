@@ -30,7 +30,7 @@ mod operator;
 mod pool;
 
 pub use bulk::BulkCall;
-pub use config::{ClientConfig, Dialer, Socket};
+pub use config::{ClientConfig, Dialer, Socket, crypto_provider};
 pub use error::ClientError;
 pub use manager::{ConnectionManager, Intent, Transaction};
 pub use operator::Operator;

@@ -81,7 +81,7 @@ fn bucket(path: &str) -> Fallible<Arc<dyn ObjectStore>> {
     if names.into_iter().filter_map(value).any(|text| !text.bytes().all(|c| c.is_ascii_graphic())) {
         return Err("AWS_REGION, AWS_ACCESS_KEY_ID or AWS_SESSION_TOKEN has an invalid character: correct it".into());
     }
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = shardforge_client::crypto_provider().install_default();
     let incomplete = |_| "the variables AWS_* are incomplete: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and check the others";
     Ok(Arc::new(PrefixStore::new(builder.build().map_err(incomplete)?, prefix)))
 }

@@ -201,7 +201,7 @@ impl Target {
         number: usize,
         block: Vec<u8>,
     ) -> Fallible<(String, u64)> {
-        let file = lz4_flex::compress_prepend_size(&block);
+        let file = lz4_flex::block::compress_prepend_size(&block);
         let described = (sha256(&file), file.len() as u64);
         self.write(&format!("{folder}/{number:08}.rows"), file).await?;
         Ok(described)
@@ -216,7 +216,7 @@ impl Target {
         {
             return Err(format!("{path} is damaged: its checksum does not match").into());
         }
-        Ok(block_rows(&lz4_flex::decompress_size_prepended(&file)?.into())?)
+        Ok(block_rows(&lz4_flex::block::decompress_size_prepended(&file)?.into())?)
     }
 
     /// Completes a backup.

@@ -111,7 +111,8 @@ pub fn verifier(password: &str) -> ScramVerifier {
 }
 
 fn verifier_with_salt(password: &str, salt: &[u8]) -> ScramVerifier {
-    let salted = gen_salted_password(password, salt, ITERATIONS as usize);
+    let salted = gen_salted_password(password, salt, ITERATIONS as usize)
+        .expect("the library accepts this number of iterations");
     let secret =
         ScramSecret::verifier_from_salted_password(salt.to_vec(), salted, ITERATIONS as usize);
     match secret {

@@ -137,7 +137,7 @@ async fn frames_arrive_whole_and_in_order_while_a_link_changes_its_transport() {
 
 /// Passes connections on. It breaks each one that has this number or a later one, as a proxy for HTTP/2 would.
 async fn proxy(wires: Wires, mut listener: Wire, broken_from: usize) {
-    for number in 0.. {
+    for number in 0..=usize::MAX {
         let mut client = listener.accept().await.unwrap().0;
         if number < broken_from {
             let mut server = wires.connect("there:1".into()).await.unwrap().0;

@@ -148,7 +148,7 @@ impl AuditLog {
         let (unwritten, most) = self.unwritten.of(&record);
         let count = record.count;
         let add = |waiting: usize| (waiting < most).then_some(waiting + 1);
-        if unwritten.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err()
+        if unwritten.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err()
             || queue.send(Queued::Record(jiff::Timestamp::now(), Box::new(record))).is_err()
         {
             self.lost.inc_by(count);

@@ -151,18 +151,18 @@ impl DataKeys {
         );
         let mut bytes = bytes.to_vec();
         for (sector, number) in
-            bytes.chunks_exact_mut(SECTOR_BYTES).zip(offset / SECTOR_BYTES as u64..)
+            bytes.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().zip(offset / SECTOR_BYTES as u64..)
         {
-            self.log.encrypt_sector(sector, tweak(segment, number));
+            self.log.encrypt_sector(sector, tweak(segment, number).into());
         }
         bytes
     }
 
     /// Decrypts a whole segment. Sectors that were never written stay zero.
     pub fn decrypt_log(&self, segment: u64, bytes: &mut [u8]) {
-        for (sector, number) in bytes.chunks_exact_mut(SECTOR_BYTES).zip(0..) {
+        for (sector, number) in bytes.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().zip(0..) {
             if *sector != [0; SECTOR_BYTES] {
-                self.log.decrypt_sector(sector, tweak(segment, number));
+                self.log.decrypt_sector(sector, tweak(segment, number).into());
             }
         }
     }

@@ -71,7 +71,7 @@ impl TlsFiles {
     }
 
     fn provider(&self, algorithm: SignatureAlgorithm) -> Fallible<Arc<CryptoProvider>> {
-        let mut provider = ring::default_provider();
+        let mut provider = shardforge_client::crypto_provider();
         let name_of =
             |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
         let usable: Vec<_> = provider
@@ -108,6 +108,8 @@ struct Credentials {
     api: Arc<ServerConfig>,
     peers: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    quic_server: Arc<ServerConfig>,
+    quic_client: Arc<ClientConfig>,
     binding: Option<Arc<ScramServerAuth>>,
 }
 
@@ -194,8 +196,8 @@ impl Credentials {
     fn new(files: &TlsFiles, texts: [String; 3]) -> Fallible<Self> {
         let Checked { chain, key, provider, roots, verifier, certified: certified_key } =
             files.check(&texts)?;
-        let server = |protocol: &[u8], verifier| -> Fallible<_> {
-            let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        let server = |provider, protocol: &[u8], verifier| -> Fallible<_> {
+            let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
                 .with_safe_default_protocol_versions()?
                 .with_client_cert_verifier(verifier)
                 .with_single_cert(chain.clone(), key.clone_key())?;
@@ -204,19 +206,27 @@ impl Credentials {
             config.send_tls13_tickets = 0;
             Ok(Arc::new(config))
         };
-        let peers = server(PEER_PROTOCOL, Arc::clone(&verifier))?;
+        let client = |provider| -> Fallible<_> {
+            let mut config = ClientConfig::builder_with_provider(Arc::clone(provider))
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(Arc::clone(&roots))
+                .with_client_auth_cert(chain.clone(), key.clone_key())?;
+            config.resumption = rustls::client::Resumption::disabled();
+            Ok(config)
+        };
+        let quic_provider = with_initial_suite(&provider);
+        let quic_server = server(&quic_provider, QUIC_PROTOCOL, Arc::clone(&verifier))?;
+        let mut quic_client = client(&quic_provider)?;
+        quic_client.alpn_protocols = vec![QUIC_PROTOCOL.to_vec()];
+        let peers = server(&provider, PEER_PROTOCOL, Arc::clone(&verifier))?;
         let sql = server(
+            &provider,
             SQL_PROTOCOL,
             if files.client_auth { verifier } else { WebPkiClientVerifier::no_client_auth() },
         )?;
         let mut api = Arc::clone(&sql);
         Arc::make_mut(&mut api).alpn_protocols =
             vec![b"h2".to_vec(), b"http/1.1".to_vec(), shardforge_proto::bulk::ALPN.to_vec()];
-        let mut client = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)?;
-        client.resumption = rustls::client::Resumption::disabled();
         let mut scram = ScramServerAuth::new();
         let binding =
             scram.configure_certificate(texts[0].as_bytes()).ok().map(|()| Arc::new(scram));
@@ -226,10 +236,22 @@ impl Credentials {
             sql,
             api,
             peers,
-            client: Arc::new(client),
+            client: Arc::new(client(&provider)?),
+            quic_server,
+            quic_client: Arc::new(quic_client),
             binding,
         })
     }
+}
+
+/// Appends the suite that RFC 9001 prescribes for the first packets of QUIC. rustls starts no handshake of QUIC without it.
+fn with_initial_suite(provider: &CryptoProvider) -> Arc<CryptoProvider> {
+    let mut provider = provider.clone();
+    let initial = ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+    if !provider.cipher_suites.contains(&initial) {
+        provider.cipher_suites.push(initial);
+    }
+    Arc::new(provider)
 }
 
 fn unix_seconds() -> i64 {
@@ -462,14 +484,10 @@ impl Tls {
     }
 
     /// Returns the present settings of the peer port for a QUIC handshake, and their generation.
-    pub(crate) fn for_quic(&self) -> (ServerConfig, ClientConfig, u64) {
+    pub(crate) fn for_quic(&self) -> (Arc<ServerConfig>, Arc<ClientConfig>, u64) {
         let generation = self.generation.load(Ordering::Acquire);
         let credentials = self.current();
-        let mut server = ServerConfig::clone(&credentials.peers);
-        let mut client = ClientConfig::clone(&credentials.client);
-        server.alpn_protocols = vec![QUIC_PROTOCOL.to_vec()];
-        client.alpn_protocols = vec![QUIC_PROTOCOL.to_vec()];
-        (server, client, generation)
+        (Arc::clone(&credentials.quic_server), Arc::clone(&credentials.quic_client), generation)
     }
 
     /// Derives a key for a purpose from the private key. It is the same after a restart.

@@ -51,7 +51,7 @@ impl TraceExporter {
     /// If the endpoint is malformed, or the thread cannot be created.
     pub fn start(endpoint: &str, node: u32, lost: Counter) -> Fallible<Self> {
         // This fails if a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = shardforge_client::crypto_provider().install_default();
         let url = target(endpoint)?;
         let client = reqwest::Client::builder().timeout(TIMEOUT);
         // The machine need not have any authorities then.

@@ -139,7 +139,7 @@ fn tls_settings(info: &ConnectionInfo, mode: &str) -> Fallible<rustls::ClientCon
         None | Some("system") => Some(rustls_native_certs::load_native_certs().certs),
         Some(path) => Some(read("sslrootcert", path)?),
     };
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = shardforge_client::crypto_provider();
     // Anyone can get a certificate from a public authority.
     let checks_name = mode == "verify-full"
         || info.get("sslrootcert").is_none_or(|root_source| root_source == "system");

@@ -162,7 +162,9 @@ impl Visit<'_> for Rewriter<'_> {
 
     fn visit_arm(&mut self, arm: &syn::Arm) {
         let open = format!("{{ {}", self.cover(arm.span()));
-        arm.guard.iter().for_each(|(_, guard)| self.condition(guard));
+        if let syn::Pat::Guard(guarded) = &arm.pat {
+            self.condition(&guarded.guard);
+        }
         self.wrap(arm.body.span(), open, " }", |visitor| visitor.visit_expr(&arm.body));
     }
 

@@ -353,7 +353,7 @@ async fn synchronize(services: &Services) -> Result<(), SqlError> {
 
 /// Runs as long as the node. A step that fails is repeated at a later check.
 pub async fn keep_statistics(services: Rc<Services>) {
-    for check in 0.. {
+    for check in 0..=u64::MAX {
         if check % knob::analyze_checks_per_load() == 0 {
             let _ = services.contained(pin!(synchronize(&services))).await;
         }

@@ -89,7 +89,7 @@ struct Waiter {
 
 #[derive(Debug, Default)]
 struct Entry {
-    holders: SmallVec<[Holder; 1]>,
+    holders: SmallVec<Holder, 1>,
     waiters: VecDeque<Waiter>,
     /// The requests that have passed a conflicting waiter since a waiter last got the lock.
     passes: u32,

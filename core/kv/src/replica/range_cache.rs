@@ -32,7 +32,7 @@ use shardforge_base::timestamp::Timestamp;
 pub(super) const PLACE_BYTES: usize = 8;
 
 /// The first key of a leaf's range. Short keys are stored in the nodes of the tree.
-type Start = SmallVec<[u8; 24]>;
+type Start = SmallVec<u8, 24>;
 
 /// The range cache of a leader.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub struct Ranges {
 /// The result of a scan.
 #[derive(Debug)]
 pub struct Piece<'a> {
-    parts: SmallVec<[(&'a Leaf, Range<usize>); 4]>,
+    parts: SmallVec<(&'a Leaf, Range<usize>), 4>,
     reverse: bool,
     /// The rest of the span, if the scan stopped at its maximum of rows.
     pub resume: Option<Span>,
@@ -273,7 +273,7 @@ impl Ranges {
         self.changes += 1;
         self.dead.revive(key);
         self.last_keys.raise(key);
-        if let Some(start) = self.covering(key).map(|(start, _)| Start::from_slice(start)) {
+        if let Some(start) = self.covering(key).map(|(start, _)| Start::from(start)) {
             self.take(&start);
         }
     }
@@ -310,7 +310,7 @@ impl Ranges {
         while let Some(known) = self.first_from(start).filter(|known| &**known < end) {
             self.take(&known);
         }
-        self.add(Start::from_slice(start), Leaf::of(Bytes::copy_from_slice(end), rows));
+        self.add(Start::from(start), Leaf::of(Bytes::copy_from_slice(end), rows));
         self.join_at(end);
         self.join_at(start);
         self.evict();
@@ -324,11 +324,11 @@ impl Ranges {
     /// Splits the leaf whose range contains a key, so that the second one begins at the key.
     fn cut(&mut self, key: &[u8]) {
         let Some((start, _)) = self.covering(key).filter(|(start, _)| *start < key) else { return };
-        let start = Start::from_slice(start);
+        let start = Start::from(start);
         let Some(leaf) = self.take(&start) else { return };
         let (left, right) = leaf.cut(key);
         self.add(start, left);
-        self.add(Start::from_slice(key), right);
+        self.add(Start::from(key), right);
     }
 
     /// Joins the leaves that meet at a key, if they are small and belong to the same table or index.
@@ -349,7 +349,7 @@ impl Ranges {
     /// Adds a leaf. A large one is split into halves first.
     fn add(&mut self, start: Start, leaf: Leaf) {
         if leaf.is_large() {
-            let middle = Start::from_slice(leaf.row(leaf.len() / 2).key);
+            let middle = Start::from(leaf.row(leaf.len() / 2).key);
             let (left, right) = leaf.cut(&middle);
             self.add(start, left);
             self.add(middle, right);

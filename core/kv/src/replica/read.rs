@@ -302,7 +302,7 @@ impl Replica {
         }
         loop {
             let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
-            let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
+            let mut before: SmallVec<LockMode, 8> = keys.iter().map(mode_of).collect();
             if are_claims {
                 self.leader.borrow_mut().locks.claim(txn.id, keys);
             }

@@ -230,13 +230,12 @@ impl Newest {
         self.outdate_reads();
         let mut rows = rows.map(|(key, value)| (hash_of(key), key, value));
         loop {
-            let group: SmallVec<[_; LOADED_TOGETHER]> =
-                rows.by_ref().take(LOADED_TOGETHER).collect();
+            let group: SmallVec<_, LOADED_TOGETHER> = rows.by_ref().take(LOADED_TOGETHER).collect();
             if group.is_empty() {
                 return;
             }
             // These lookups are independent, so the processor waits for their memory accesses at the same time.
-            let known: SmallVec<[bool; LOADED_TOGETHER]> =
+            let known: SmallVec<bool, LOADED_TOGETHER> =
                 group.iter().map(|(hash, key, _)| self.is_known(*hash, key)).collect();
             // A key that is not above all earlier ones of the group may occur twice, so it is looked up again.
             let mut before: &[u8] = &[];

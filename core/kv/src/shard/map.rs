@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::merge::Merge;
 use super::split::Split;
@@ -42,13 +42,13 @@ pub enum Succession {
 }
 
 /// Shards with their hashes, in the order of these.
-pub type Intervals = SmallVec<[(ShardId, HashRange); 2]>;
+pub type Intervals = SmallVec<(ShardId, HashRange), 2>;
 
 impl Succession {
     /// Returns the retired shards.
     pub fn parents(&self) -> Intervals {
         match self {
-            Self::Split(split) => smallvec![(split.parent, split.hashes())],
+            Self::Split(split) => SmallVec::from([(split.parent, split.hashes())]),
             Self::Merge(merge) => merge.parents.into(),
         }
     }
@@ -57,7 +57,7 @@ impl Succession {
     pub fn children(&self) -> Intervals {
         match self {
             Self::Split(split) => split.children.into(),
-            Self::Merge(merge) => smallvec![(merge.child, merge.hashes())],
+            Self::Merge(merge) => SmallVec::from([(merge.child, merge.hashes())]),
         }
     }
 
@@ -171,10 +171,10 @@ impl ShardMap {
     }
 
     /// Returns the descendants of a retired shard. Any other shard is its own successor.
-    pub fn successors(&self, id: ShardId) -> SmallVec<[ShardId; 1]> {
+    pub fn successors(&self, id: ShardId) -> SmallVec<ShardId, 1> {
         match self.is_retired(id) {
             true => self.descendants(id).into_iter().map(|(shard, _)| shard).collect(),
-            false => SmallVec::from_buf([id]),
+            false => SmallVec::from([id]),
         }
     }
 
@@ -187,10 +187,10 @@ impl ShardMap {
     }
 
     /// Returns the shards that may have the rows of a request, in the order of the map.
-    pub fn route(&self, index_ref: IndexRef, route: Route) -> SmallVec<[ShardId; 1]> {
+    pub fn route(&self, index_ref: IndexRef, route: Route) -> SmallVec<ShardId, 1> {
         match route {
-            Route::Hash(hash) => SmallVec::from_buf([self.route_row(index_ref, hash)]),
-            Route::All if index_ref.is_system() => SmallVec::from_buf([SYSTEM_SHARD]),
+            Route::Hash(hash) => SmallVec::from([self.route_row(index_ref, hash)]),
+            Route::All if index_ref.is_system() => SmallVec::from([SYSTEM_SHARD]),
             Route::All => self.shards[1..].iter().map(|shard| shard.id).collect(),
         }
     }

@@ -331,7 +331,7 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
     let mut shares: Vec<Share> = Vec::new();
     // The last share of each shard, and its size.
     // Each item is a shard, a position in `shares` and a number of bytes. The position is `usize::MAX` until there is a share.
-    let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
+    let mut open: SmallVec<(ShardId, usize, usize), 4> = SmallVec::new();
     let successors = successors_in(all);
     for (key, write) in all {
         let size = cost(key, write);

@@ -37,7 +37,7 @@ struct OpenCommand {
 #[derive(Debug, Default)]
 pub(super) struct Commands {
     last: u64,
-    open: SmallVec<[OpenCommand; 2]>,
+    open: SmallVec<OpenCommand, 2>,
     pub(super) savepoints: Vec<CommandNumber>,
 }
 

@@ -90,7 +90,7 @@ impl Transaction {
             }
             (journal.summary.database, journal.summary.txn) = (database, self.id);
             journal.summary.changes += 1;
-            let mut entries = smallvec::SmallVec::<[&[u8]; 2]>::new();
+            let mut entries = smallvec::SmallVec::<&[u8], 2>::new();
             for &(number, entry) in definitions {
                 if journal.defined.get(&number) != Some(entry) {
                     Rc::make_mut(&mut journal.defined).insert(number, entry.clone());

@@ -158,7 +158,8 @@ impl Transaction {
         let found = state.cursors.iter().position(|cursor| {
             (&cursor.rest, cursor.reverse, cursor.at) == (&request.span, request.reverse, at)
         })?;
-        Some(state.cursors.remove(found)).filter(|_| state.may_use_cursors())
+        let cursor = state.cursors.remove(found);
+        state.may_use_cursors().then_some(cursor)
     }
 }
 

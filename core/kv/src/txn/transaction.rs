@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use futures_util::future::{FutureExt, LocalBoxFuture, join_all, maybe_done, try_join_all};
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::ahead::ReadAhead;
 use super::journal::ChangeJournal;
@@ -509,7 +509,7 @@ impl Transaction {
         spans: Vec<RefreshSpan>,
         to: Timestamp,
     ) -> Result<bool, TxnError> {
-        let mut shards: SmallVec<[_; 1]> = smallvec![(shard, spans)];
+        let mut shards: SmallVec<_, 1> = SmallVec::from([(shard, spans)]);
         while let Some((shard, mut rest)) = shards.pop() {
             while !rest.is_empty() {
                 let first = rest.len().saturating_sub(knob::keys_read_max());

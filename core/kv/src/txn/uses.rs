@@ -36,7 +36,7 @@ struct Closed {
 }
 
 /// In the order of the ids. A statement can use thousands of partitions.
-type Tables = SmallVec<[(TableId, TableLockModes); 4]>;
+type Tables = SmallVec<(TableId, TableLockModes), 4>;
 
 /// The uses and the closed tables of one node.
 #[derive(Default)]

@@ -282,8 +282,10 @@ pub fn missing_collation(name: &ObjectName) -> SqlError {
 impl CatalogScope<'_> {
     /// Returns the OID of the collation with a name, or `None` if there is none.
     pub fn find_collation(self, name: &ObjectName) -> Option<u32> {
-        let built_in = Some(&*name.name().text)
-            .filter(|_| name.schema().is_none_or(|schema| schema.text == PG_CATALOG));
+        let built_in = name
+            .schema()
+            .is_none_or(|schema| schema.text == PG_CATALOG)
+            .then_some(&*name.name().text);
         built_in
             .and_then(listed)
             .or_else(|| Some(self.named::<CollationDescriptor>(name)?.oid))

@@ -199,8 +199,13 @@ impl Catalog {
     /// Describes an object of a database, or any database.
     pub fn secured(&self, database: u32, oid: u32) -> Option<Secured> {
         let found = |of: u32, kind, word, name: &str, owner| {
-            Some(Secured { of: (of, oid, None), kind, word, name: name.to_owned(), owner })
-                .filter(|_| of == database || of == oid)
+            (of == database || of == oid).then(|| Secured {
+                of: (of, oid, None),
+                kind,
+                word,
+                name: name.to_owned(),
+                owner,
+            })
         };
         if let Some(relation) = self.relation_by_oid(oid) {
             let kind = if matches!(relation, Relation::Sequence(_)) {

@@ -172,7 +172,7 @@ impl<'a> JoinGraph<'a> {
 
     /// Adds a plan and returns the numbers of its columns.
     fn add(&mut self, plan: &'a LogicalPlan, conditions: &mut Vec<Expr>) -> Vec<usize> {
-        match Some(plan).filter(|_| self.joins < JOINS_MAX && is_join(plan)) {
+        match (self.joins < JOINS_MAX && is_join(plan)).then_some(plan) {
             Some(LogicalPlan::Filter { input, predicate }) => {
                 let columns = self.add(input, conditions);
                 conditions.extend(numbered(Some(predicate), &columns));

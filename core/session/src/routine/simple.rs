@@ -129,7 +129,7 @@ impl CallFrame {
         if !is_current || work::is_slice_spent() {
             return Ok(None);
         }
-        let row: SmallVec<[Datum; 4]> =
+        let row: SmallVec<Datum, 4> =
             simple.variables.iter().map(|at| self.slots[*at].value.clone()).collect();
         match Evaluator::of(context).with(|context| try_eval(expr, &row, context, work::total())) {
             Ok(value) => Ok(Some((value, planned.plan.fields[0].ty.clone()))),

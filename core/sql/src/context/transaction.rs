@@ -87,7 +87,7 @@ pub struct OpenTransaction {
     deferred: RefCell<PendingReferences>,
     pub routines: RefCell<super::routine_state::RoutineState>,
     /// For the statistics: the OID of each changed table, and what has happened to its rows.
-    pub changed_rows: RefCell<SmallVec<[(u32, RowCounts); 4]>>,
+    pub changed_rows: RefCell<SmallVec<(u32, RowCounts), 4>>,
 }
 
 /// Returns the error for a write at a node that reaches no majority.

@@ -42,7 +42,7 @@ impl ExecContext {
         }
         // A stand-in can have chosen the code too, in the text of a query. So neither role may get the rights of the other.
         let role = if self.facts.is_stand_in { privilege::EVERY_ROLE } else { owner };
-        Some(role).filter(|_| owner != self.facts.user.oid)
+        (owner != self.facts.user.oid).then_some(role)
     }
 
     /// Whether the current role is a confined superuser, or stands in for one.

@@ -77,7 +77,7 @@ pub struct RowRules {
     /// The conditions of the CHECK constraints, in the order of the descriptor.
     pub checks: Vec<Expr>,
     /// Their positions, in the order of evaluation.
-    pub check_order: smallvec::SmallVec<[usize; 2]>,
+    pub check_order: smallvec::SmallVec<usize, 2>,
     /// The columns with a domain or a precision, and the expressions that apply it.
     pub restricted: Vec<(usize, Expr)>,
 }
@@ -210,7 +210,7 @@ impl TableAccess {
             let at = primary.columns.iter().position(|column| column.column == *ordinal);
             at.and_then(|at| values.get(at)).cloned()
         };
-        let sharding: Option<SmallVec<[_; 2]>> = self.descriptor.shard_key.iter().map(of).collect();
+        let sharding: Option<SmallVec<_, 2>> = self.descriptor.shard_key.iter().map(of).collect();
         let route = sharding.map_or(Route::All, |columns| Route::Hash(hash16(&columns)));
         (key.into(), route)
     }
@@ -434,7 +434,7 @@ impl TableAccess {
     /// Decodes the columns whose flag is set. The others are NULL.
     pub fn decode_needed(&self, bytes: &[u8], needed: &[bool]) -> Result<Vec<Datum>, SqlError> {
         let wanted = needed.iter().enumerate().filter_map(|(at, wanted)| wanted.then_some(at));
-        let wanted: smallvec::SmallVec<[usize; 8]> = wanted.collect();
+        let wanted: smallvec::SmallVec<usize, 8> = wanted.collect();
         self.decode_some(bytes, &wanted)
     }
 

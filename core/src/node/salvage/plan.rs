@@ -106,7 +106,7 @@ impl SalvagePlan {
         // The new term and timestamp exceed all known ones. The cluster id is a hash, so all nodes compute the same.
         let term = inventories.iter().map(|inventory| inventory.term).max().unwrap_or(0);
         let newest = inventories.iter().map(|inventory| inventory.newest).max().unwrap_or_default();
-        let all = postcard::to_allocvec(&survivors.all).map_err(|error| error.to_string())?;
+        let all = postcard::to_vec(&survivors.all).map_err(|error| error.to_string())?;
         Ok(Self {
             cluster: ClusterId(xxhash_rust::xxh3::xxh3_128(&all)),
             lost,

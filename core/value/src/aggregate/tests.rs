@@ -73,7 +73,7 @@ fn partial_results_merge() {
         for split in (0..=values.len()).filter(|_| exact) {
             let mut left = feed(&call, &values[..split]).unwrap();
             let right = feed(&call, &values[split..]).unwrap();
-            let bytes = postcard::to_allocvec(&right).unwrap();
+            let bytes = postcard::to_vec(&right).unwrap();
             left.merge(postcard::from_bytes(&bytes).unwrap()).unwrap();
             assert_eq!(left.finish().unwrap(), whole, "{line} split at {split}");
             merged_count += 1;

@@ -223,7 +223,7 @@ proptest! {
 
     #[test]
     fn datums_survive_serialization((_, row) in any_row()) {
-        let bytes = postcard::to_allocvec(&row).unwrap();
+        let bytes = postcard::to_vec(&row).unwrap();
         let back: Vec<Datum> = postcard::from_bytes(&bytes).unwrap();
         prop_assert_eq!(format!("{back:?}"), format!("{row:?}"));
     }

@@ -228,9 +228,13 @@ impl RowDecoder {
         let end = wanted.last().map_or(0, |last| last + 1).min(self.width);
         let mut next = wanted.iter().copied().peekable();
         let is_wanted = |at: usize| next.next_if_eq(&at).is_some();
-        self.walk(value, end, is_wanted, |at, field| {
-            field.datum().map(|datum| out[base + at] = datum)
-        })
+        self.walk(
+            value,
+            end,
+            is_wanted,
+            #[inline(always)]
+            |at, field| field.datum().map(|datum| out[base + at] = datum),
+        )
     }
 
     /// Decodes the wanted columns before `end`.

@@ -78,7 +78,7 @@ impl StoredDatum {
 
 impl ColumnBatch {
     pub fn encode(&self, types: &mut Vec<DataType>) -> Result<Vec<u8>, CodecError> {
-        postcard::to_stdvec(&(self.len, self.stored_vectors(types)))
+        postcard::to_vec(&(self.len, self.stored_vectors(types)))
             .map_err(|_| CodecError::Malformed("value has no stored form"))
     }
 

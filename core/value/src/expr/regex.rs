@@ -450,7 +450,9 @@ impl Search<'_> {
             None => self.simulate(&input, count)?.is_some(),
         };
         if has_slots {
-            self.scratch.groups.extend(self.scratch.slots.chunks_exact(2).map(range_of));
+            self.scratch
+                .groups
+                .extend(self.scratch.slots.as_chunks::<2>().0.iter().map(|pair| range_of(pair)));
         }
         if self.scratch.groups.first() != Some(&Some(found.clone()))
             && let Some(slots) = self.backtrack(text, found.start, Goal::EndsAt(found.end))?

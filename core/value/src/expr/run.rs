@@ -168,7 +168,7 @@ impl<'a> Evaluation<'a> {
             return Err(Stop::Effect);
         }
         self.step(CALL_STEPS);
-        let mut values: SmallVec<[Datum; 3]> = SmallVec::new();
+        let mut values: SmallVec<Datum, 3> = SmallVec::new();
         let mut held_bytes = 0;
         for arg in args {
             let value = self.value(arg, depth)?;

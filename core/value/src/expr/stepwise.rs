@@ -39,9 +39,9 @@ pub struct Stepwise<'a> {
     roots: std::vec::IntoIter<&'a Expr>,
     row: &'a [Datum],
     /// The path from the current root to the current node.
-    open: SmallVec<[OpenNode<'a>; 4]>,
+    open: SmallVec<OpenNode<'a>, 4>,
     /// The completed nodes whose parent is not completed, and their values.
-    completed: SmallVec<[&'a Expr; 8]>,
+    completed: SmallVec<&'a Expr, 8>,
     values: Row,
     held_bytes: usize,
     /// Whether the next operand is first passed to the recursive evaluator as a whole. After a stop this is false until

@@ -1,7 +1,6 @@
 //! The encryption functions of the extension `pgcrypto`.
 
-use aes::cipher::generic_array::GenericArray;
-use aes::cipher::{BlockDecrypt, BlockEncrypt, KeyInit};
+use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes192, Aes256};
 use blowfish::Blowfish;
 use shardforge_base::error::{SqlError, SqlState};
@@ -101,7 +100,10 @@ struct Conversion<'a> {
 
 impl Conversion<'_> {
     /// Returns the converted data, or `None` if its length or padding is wrong.
-    fn run<C: BlockEncrypt + BlockDecrypt + KeyInit>(&self, key: &[u8]) -> Option<Vec<u8>> {
+    fn run<C: BlockCipherEncrypt + BlockCipherDecrypt + KeyInit>(
+        &self,
+        key: &[u8],
+    ) -> Option<Vec<u8>> {
         let cipher = C::new_from_slice(key).ok()?;
         let size = C::block_size();
         let mut data = self.data.to_vec();
@@ -119,11 +121,11 @@ impl Conversion<'_> {
         let mut previous = resized(if self.is_chained { self.initial } else { &[] }, size);
         for (at, block) in data.chunks_mut(size).enumerate() {
             if !self.encrypts {
-                cipher.decrypt_block(GenericArray::from_mut_slice(block));
+                cipher.decrypt_block(block.try_into().ok()?);
             }
             block.iter_mut().zip(&previous).for_each(|(byte, mask)| *byte ^= mask);
             if self.encrypts {
-                cipher.encrypt_block(GenericArray::from_mut_slice(block));
+                cipher.encrypt_block(block.try_into().ok()?);
             }
             if self.is_chained {
                 previous.copy_from_slice(if self.encrypts {

@@ -200,7 +200,7 @@ pub(super) fn object(
             .hint(format!("The arguments of {type_name}_build_object() must consist of alternating keys and values.")));
     }
     let mut out = String::from("{");
-    for (at, pair) in values.chunks_exact(2).enumerate() {
+    for (at, pair) in values.as_chunks::<2>().0.iter().enumerate() {
         out.push_str(if at == 0 { "" } else { ", " });
         // A key must be a scalar that is not null.
         let number = at * 2 + 1;

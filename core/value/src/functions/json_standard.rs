@@ -144,7 +144,7 @@ functions!(
     ) -> SetOutcome {
         let budget = WorkBudget::begin();
         let mut levels = Vec::<(_, Vec<_>)>::new();
-        for (at, pair) in paths.chunks_exact(2).enumerate() {
+        for (at, pair) in paths.as_chunks::<2>().0.iter().enumerate() {
             if let Some(outer) = levels.get_mut(pair[1].get::<u32>()? as usize) {
                 outer.1.push(at);
             }

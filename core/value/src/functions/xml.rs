@@ -41,7 +41,7 @@ functions!(
     fn element(name: &str, count: u32, values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         let (attributes, content) = values.split_at(values.len().min(2 * count as usize));
         let mut out = format!("<{name}");
-        for pair in attributes.chunks_exact(2).filter(|pair| !pair[1].is_null()) {
+        for pair in attributes.as_chunks::<2>().0.iter().filter(|pair| !pair[1].is_null()) {
             write_attribute(&mut out, pair[0].get()?, &mapped(&pair[1], false, context)?)?;
         }
         if content.iter().all(Datum::is_null) {
@@ -60,7 +60,7 @@ functions!(
     #[sql(9673 xmlforest(ANY) -> XML, Stable, lax, internal)]
     fn forest(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
-        for pair in values.chunks_exact(2) {
+        for pair in values.as_chunks::<2>().0 {
             write_element(&mut out, pair[0].get()?, &pair[1], context)?;
         }
         if out.is_empty() { Ok(Datum::Null) } else { datum(&out) }
@@ -212,7 +212,7 @@ functions!(
         };
         let rows = read(path, "row")?;
         let mut paths = Vec::new();
-        for pair in columns.chunks_exact(2) {
+        for pair in columns.as_chunks::<2>().0 {
             let mode = pair[0].get::<&str>()?.to_owned();
             paths.push(if mode == "ordinality" {
                 None
@@ -289,7 +289,7 @@ fn write_element(
 
 fn prefixes(pairs: Option<&Array>) -> Result<XmlPrefixes<'_>, SqlError> {
     let mut all = XmlPrefixes::new();
-    for pair in pairs.into_iter().flat_map(|pairs| pairs.items.chunks_exact(2)) {
+    for pair in pairs.into_iter().flat_map(|pairs| pairs.items.as_chunks::<2>().0) {
         let Some((prefix, uri)) = pair[0].as_str().zip(pair[1].as_str()) else {
             return Err(error("22004", "neither namespace name nor URI may be null"));
         };

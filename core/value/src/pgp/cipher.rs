@@ -1,6 +1,6 @@
 //! The symmetric ciphers, and the derivation of their keys from passwords.
 
-use aes::cipher::{BlockEncrypt, KeyInit};
+use aes::cipher::{BlockCipherEncrypt, KeyInit};
 use sha2::Digest;
 use shardforge_base::error::SqlError;
 use shardforge_base::rng::SecretRng;
@@ -24,7 +24,7 @@ pub(super) fn random(len: usize, rng: &mut SecretRng) -> Vec<u8> {
 }
 
 /// The mode CFB.
-fn feedback<C: BlockEncrypt + KeyInit>(
+fn feedback<C: BlockCipherEncrypt + KeyInit>(
     key: &[u8],
     initial: &[u8],
     data: &mut [u8],
@@ -34,7 +34,7 @@ fn feedback<C: BlockEncrypt + KeyInit>(
     let mut state = initial.to_vec();
     state.resize(C::block_size(), 0);
     for block in data.chunks_mut(state.len()) {
-        cipher.encrypt_block(state.as_mut_slice().into());
+        cipher.encrypt_block(state.as_mut_slice().try_into().ok()?);
         for (byte, mask) in block.iter_mut().zip(&mut state) {
             (*byte, *mask) = (*byte ^ *mask, if encrypts { *byte ^ *mask } else { *byte });
         }

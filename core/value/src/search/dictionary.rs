@@ -225,12 +225,8 @@ impl TextDictionary {
 
     /// Returns the stem of a word in lower case. As in PostgreSQL, a word that consists of suffixes remains whole.
     pub(super) fn stem(&self, word: String) -> String {
-        let stem = match self.algorithm {
-            // The Greek stemmer of `rust_stemmers` panics on some words: docs/decisions/1240.
-            Some(Algorithm::Greek) => frostem::Stemmer::new(frostem::Algorithm::Greek).stem(&word),
-            Some(algorithm) => Stemmer::create(algorithm).stem(&word),
-            None => return word,
-        };
+        let Some(algorithm) = self.algorithm else { return word };
+        let stem = Stemmer::create(algorithm).stem(&word);
         if stem.is_empty() { word } else { stem.into_owned() }
     }
 }

@@ -124,8 +124,8 @@ impl EnumType {
                 let rising = low.iter().rev().take_while(|label| high[0].oid < label.oid).count();
                 let falling = high.iter().take_while(|label| low[at - 1].oid < label.oid).count();
                 let step = ((after - before) / (1 + rising.max(falling).max(1) as u64)).max(1);
-                Some(if falling == 0 { before + step } else { after - step })
-                    .filter(|_| 1 < after - before)
+                (1 < after - before)
+                    .then(|| if falling == 0 { before + step } else { after - step })
             }
         };
         place.ok_or_else(|| {

@@ -161,8 +161,7 @@ fn tls(
     let read = |name| CertificateDer::from_pem_file(path(name, "crt")).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(read("certs/ca")).unwrap();
-    let builder =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = ClientConfig::builder_with_provider(shardforge_client::crypto_provider().into());
     let builder =
         builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let mut config = match identity {

@@ -13,7 +13,6 @@ use quinn::{
     TransportConfig, VarInt,
 };
 use rustix::net::sockopt;
-use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Status};
 
@@ -105,7 +104,7 @@ impl Quic {
     /// Returns the settings for opening a connection, and the generation of their certificates.
     pub(super) fn client_config(&self) -> Fallible<(ClientConfig, u64)> {
         let (_, client, generation) = self.tls.for_quic();
-        let crypto = QuicClientConfig::with_initial(Arc::new(client), initial_suite()?)?;
+        let crypto = QuicClientConfig::try_from(client)?;
         let mut client = ClientConfig::new(Arc::new(crypto));
         client.transport_config(transport(0, 1));
         Ok((client, generation))
@@ -125,13 +124,7 @@ impl Quic {
 
 fn server_crypto(tls: &Tls) -> Fallible<(Arc<QuicServerConfig>, u64)> {
     let (server, _, generation) = tls.for_quic();
-    Ok((Arc::new(QuicServerConfig::with_initial(Arc::new(server), initial_suite()?)?), generation))
-}
-
-/// The suite of the first packets. RFC 9001 prescribes it, so `cipher_suites` does not apply.
-fn initial_suite() -> Fallible<rustls::quic::Suite> {
-    let suite = TLS13_AES_128_GCM_SHA256.tls13().and_then(|suite| suite.quic_suite());
-    Ok(suite.ok_or("the TLS library lacks QUIC")?)
+    Ok((Arc::new(QuicServerConfig::try_from(server)?), generation))
 }
 
 /// Returns the limits of a connection whose other end may open so many streams at a time.

@@ -65,7 +65,7 @@ pub(super) enum Form {
 pub(super) fn tokens(
     text: &str,
     is_keyword: fn(&str) -> bool,
-) -> Result<SmallVec<[(Form, &str); 8]>, DatetimeFault> {
+) -> Result<SmallVec<(Form, &str), 8>, DatetimeFault> {
     let mut all = SmallVec::new();
     let mut rest = text.trim_ascii();
     ensure(rest.len() <= TEXT_BYTES_MAX && rest.is_ascii(), DatetimeFault::Syntax)?;

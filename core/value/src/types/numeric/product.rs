@@ -92,7 +92,7 @@ fn by_columns(short: &[u16], long: &[u16], keep: usize) -> Vec<u16> {
     }
     let mut digits = vec![0u16; sums.len() * 2 + 2];
     let mut carry = 0;
-    for (pair, sum) in digits[2..].chunks_exact_mut(2).zip(&sums).rev() {
+    for (pair, sum) in digits[2..].as_chunks_mut::<2>().0.iter_mut().zip(&sums).rev() {
         let total = sum + carry;
         split(total % WIDE, pair);
         carry = total / WIDE;

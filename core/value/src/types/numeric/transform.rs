@@ -69,7 +69,7 @@ fn digits(product: &[u64], len: usize) -> Vec<u16> {
     let scale = power(product.len() as u64, PRIME - 2);
     let mut out = vec![0u16; len];
     let mut carry = 0;
-    for (three, pair) in out.rchunks_mut(3).zip(product.chunks_exact(2)) {
+    for (three, pair) in out.rchunks_mut(3).zip(product.as_chunks::<2>().0) {
         let low = mul(pair[0], scale) % PRIME + carry;
         let high = mul(pair[1], scale) % PRIME + low / COEFFICIENT;
         carry = high / COEFFICIENT;

@@ -46,7 +46,7 @@ about() {
         instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
         campaign) echo "seeds of the simulator that depend on the commit" ;;
         fuzz) echo "fuzz the targets that need no node, with coverage and a seed from the commit" ;;
-        clients) echo "long: the other clients, the console and the commands" ;;
+        clients) echo "long: the other clients, the console and the commands; needs Node.js 26" ;;
         guides) echo "long: the commands of the guides" ;;
         simulators) echo "long: 50 seeds of each recovery scenario under madsim and turmoil" ;;
         bugs) echo "long: the tests and the simulator find each planted bug" ;;
@@ -117,6 +117,8 @@ stage_fuzz() {
 }
 
 stage_clients() {
+    # Debian's Node.js is older, so setup.sh cannot install it.
+    [[ $(node --print 'parseInt(process.versions.node)') -ge 26 ]] || { echo "install Node.js 26 or newer: https://nodejs.org" >&2; return 1; }
     step clients/api/run.py hostile floods manager limits
     step clients/balancer/run.sh
     step clients/console/run.sh suite

@@ -4,7 +4,7 @@
 #   clients/console/run.sh suite      the tests
 #   clients/console/run.sh speed      prints the time of each page and its cost for a loaded node; needs pgbench
 #
-# Packages are installed below CLIENTS_CACHE. The version of Playwright must run on Node.js 18, which Debian 12 has.
+# Packages are installed below CLIENTS_CACHE. It needs Node.js 26.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

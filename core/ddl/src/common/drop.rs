@@ -280,6 +280,9 @@ async fn lock_partition(
     if let Some(parent) = part.bounding_table() {
         lock::table(context, parent).await?;
     }
+    if let Some(parent) = kept {
+        partition::lock_default(parent, context).await?;
+    }
     let now = lock::table(context, part.oid)
         .await?
         .filter(|now| now.value.bounding_table() == part.bounding_table());

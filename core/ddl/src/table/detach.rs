@@ -69,6 +69,7 @@ pub(crate) async fn detach(
     if concurrently {
         check_concurrent(&parent, &*context.open.catalog().await?)?;
     }
+    partition::lock_default(parent.oid, context).await?;
     let find = |catalog: &Catalog| named_partition(&parent, name, catalog, context).map(Some);
     let part = lock::bind_against(context, mode, find).await?;
     let part = part.ok_or_else(|| names::undefined(name))?.value;

@@ -49,6 +49,16 @@ pub(super) async fn lock_in(
     })
 }
 
+/// Locks the default partition of a table that loses another one, because its bound widens.
+pub(crate) async fn lock_default(table: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| {
+        let routing = catalog.table_by_oid(table).and_then(|table| table.routing());
+        let default = routing.and_then(Partitioning::default_part);
+        Ok(Vec::from_iter(default.and_then(|oid| catalog.table_by_oid(oid)).cloned()))
+    };
+    lock::bind_beside_events(context, Some(TableLockMode::AccessExclusive), &find).await.map(drop)
+}
+
 pub(super) async fn change_parts(
     table: u32,
     context: &ExecContext,

@@ -65,6 +65,7 @@ impl Session {
 
     pub(crate) fn describe_statement(&mut self, name: &str) -> Result<(), SqlError> {
         let prepared = self.prepared(name)?;
+        self.check_describable(&prepared)?;
         let oids = prepared.parameters.iter().map(DataType::oid).collect();
         self.replies.push(ClientReply::ParameterDescription(oids));
         self.send_description(&prepared, Formats::All(0));
@@ -75,8 +76,16 @@ impl Session {
         let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
         let prepared = Rc::clone(&portal.prepared);
         let formats = portal.formats.clone();
+        self.check_describable(&prepared)?;
         self.send_description(&prepared, formats);
         Ok(())
+    }
+
+    /// Fails with 25P02 for a statement with rows in a failed block.
+    fn check_describable(&self, prepared: &Prepared) -> Result<(), SqlError> {
+        let is_refused = self.transactions.block == Block::Failed && prepared.fields.is_some();
+        let statement = prepared.statement.as_ref().filter(|_| is_refused);
+        statement.map_or(Ok(()), |statement| self.check_runnable(statement))
     }
 
     fn send_description(&mut self, prepared: &Rc<Prepared>, formats: Formats) {

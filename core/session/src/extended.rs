@@ -376,6 +376,9 @@ impl Session {
 
         // Check that the portal can be created, and that the statement can run in this transaction.
         let prepared = self.prepared(statement)?;
+        if let Some(statement) = &prepared.statement {
+            self.check_runnable(statement)?;
+        }
         if !portal.is_empty() && self.portals.contains_key(&portal) {
             let message = format!("cursor \"{portal}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_CURSOR, message));
@@ -383,9 +386,6 @@ impl Session {
         if limit::PREPARED_MAX <= self.portals.len() {
             let message = "too many portals";
             return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
-        }
-        if let Some(statement) = &prepared.statement {
-            self.check_runnable(statement)?;
         }
 
         // Decode the parameters, and check the formats of the result.

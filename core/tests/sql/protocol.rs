@@ -465,6 +465,10 @@ fn a_suspended_portal_returns_no_row_in_a_failed_block() {
     assert!(next_row(&mut world).starts_with("1\n"));
     world.query(&client, "savepoint a; select 1 / 0");
     assert!(next_row(&mut world).starts_with("ERROR 25P02"));
+    client.send(ClientRequest::DescribePortal("p".to_owned()));
+    client.send(ClientRequest::Sync);
+    world.run();
+    assert!(render(&client.take()).starts_with("ERROR 25P02"));
     world.query(&client, "rollback to a");
     assert!(next_row(&mut world).starts_with("2\n"));
 }

@@ -35,10 +35,14 @@ fn sessions(world: &mut World, machine: u32) -> [Puppet; 3] {
     all
 }
 
-fn read_after_revocation() -> String {
-    let world = &mut three_cells(1);
-    let [_, one, two] = sessions(world, 1);
+/// Revokes a privilege at the last of so many nodes, and reads in another cell of the first one.
+fn read_after_revocation(nodes: u32) -> String {
+    let world = &mut three_cells(nodes);
+    let [_, _, two] = sessions(world, 1);
+    place_next(world, nodes, 1);
+    let one = Puppet::at(world, nodes);
     one.run(world, "CREATE ROLE ann; GRANT SELECT ON t TO ann");
+    world.run_for(SECOND);
     one.run(world, "BEGIN; REVOKE SELECT ON t FROM ann");
     assert_eq!(two.ask(world, "SET ROLE ann; BEGIN; SELECT v FROM t WHERE id = 1"), "0");
     one.run(world, "COMMIT");
@@ -47,13 +51,15 @@ fn read_after_revocation() -> String {
 
 #[test]
 fn a_revocation_applies_to_the_next_statement_of_each_cell() {
-    assert_eq!(read_after_revocation(), "42501");
+    assert_eq!([1, 3].map(read_after_revocation), ["42501"; 2]);
 }
 
 #[cfg(planted)]
 #[test]
-fn planted_b240_keeps_a_revoked_privilege() {
-    assert_eq!(shardforge_core::probe::with_bug(240, read_after_revocation), "0");
+fn planted_b240_and_b350_keep_a_revoked_privilege() {
+    use shardforge_core::probe::with_bug;
+    assert_eq!(with_bug(240, || read_after_revocation(3)), "0");
+    assert_eq!(with_bug(350, || read_after_revocation(1)), "0");
 }
 
 fn answer_after_cancel() -> String {

@@ -233,7 +233,10 @@ impl RowDecoder {
             end,
             is_wanted,
             #[inline(always)]
-            |at, field| field.datum().map(|datum| out[base + at] = datum),
+            |at, field| {
+                out[base + at] = field.datum()?;
+                Ok(())
+            },
         )
     }
 

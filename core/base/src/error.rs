@@ -259,8 +259,17 @@ pub struct WaitEdge {
     pub waiter: TxnId,
     /// The transaction that holds the lock.
     pub blocker: TxnId,
-    /// The shard of the lock, if the wait is only known from a report. Such a wait may be over.
-    pub reported_from: Option<crate::id::ShardId>,
+    /// Set if the wait is only known from a report. Such a wait may be over.
+    pub report: Option<WaitReport>,
+}
+
+/// The place that can confirm a reported wait.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum WaitReport {
+    /// The shard of a row lock.
+    Shard(crate::id::ShardId),
+    /// The nodes, which have the weak locks of a table. The waiter needs this mode.
+    Nodes(crate::id::TableId, crate::table_lock::TableLockMode),
 }
 
 /// The waits of a deadlock. The blocker of each is the waiter of the next.

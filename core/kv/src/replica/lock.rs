@@ -26,7 +26,7 @@ use super::spill::table_of;
 use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
-use shardforge_base::error::{WaitCycle, WaitEdge};
+use shardforge_base::error::{WaitCycle, WaitEdge, WaitReport};
 use shardforge_base::id::{Incarnation, NodeId, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
@@ -609,8 +609,10 @@ impl LockTable {
         let Some(victim) = victim else { return };
         let pairs = cycle.iter().zip(cycle.iter().cycle().skip(1));
         let edges = pairs.map(|(&waiter, &blocker)| {
-            let reported_from = self.elsewhere.get(&waiter).and_then(|wait| wait.reported_from);
-            WaitEdge { waiter, blocker, reported_from }
+            let shard = self.elsewhere.get(&waiter).and_then(|wait| wait.reported_from);
+            let report =
+                shard.map(WaitReport::Shard).or_else(|| self.reported_use(waiter, blocker));
+            WaitEdge { waiter, blocker, report }
         });
         let waits = WaitCycle(edges.collect());
         let notified = match self.elsewhere.remove(&victim) {

@@ -599,7 +599,7 @@ impl Transaction {
     }
 
     /// Returns the holders of a table on all nodes that conflict with a mode. Each node waits for its own ones.
-    async fn users_of(
+    pub(super) async fn users_of(
         &self,
         table: TableId,
         mode: TableLockMode,

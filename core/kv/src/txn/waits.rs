@@ -18,7 +18,7 @@ use super::types::LockWait;
 use crate::knob;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, ShardWrite, Wait};
-use shardforge_base::error::{SqlError, WaitCycle};
+use shardforge_base::error::{SqlError, WaitCycle, WaitEdge, WaitReport};
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::time::Mono;
@@ -223,7 +223,7 @@ impl Transaction {
         self.source.ask(SYSTEM_SHARD, RequestBody::Link { txn: self.id, session }).await.map(drop)
     }
 
-    /// Asks the shards whether the reported waits of a cycle still exist. A report outlives its wait if the blocker has lost or
+    /// Asks the shards and the nodes whether the reported waits of a cycle still exist. A report outlives its wait if the blocker has lost or
     /// released its lock meanwhile. The victim then continues to wait.
     ///
     /// # Errors
@@ -231,15 +231,30 @@ impl Transaction {
     /// [`TxnError::Deadlock`] if all waits exist.
     pub(super) async fn confirm_deadlock(&self, cycle: WaitCycle) -> Result<(), TxnError> {
         for edge in &cycle.0 {
-            let Some(shard) = edge.reported_from else { continue };
-            let response =
-                self.source.ask(shard, RequestBody::Blockers { txn: edge.waiter }).await?;
-            if !matches!(response, ShardResponse::Users(now) if now.contains(&edge.blocker)) {
+            if !self.is_still_waiting(edge).await? {
                 // The system shard finds the same cycle until the report is withdrawn.
                 self.source.router.clock().sleep(knob::deadlock_report_every()).await;
                 return Ok(());
             }
         }
         Err(TxnError::Deadlock(cycle))
+    }
+
+    async fn is_still_waiting(&self, edge: &WaitEdge) -> Result<bool, TxnError> {
+        Ok(match edge.report {
+            None => true,
+            Some(WaitReport::Shard(shard)) => {
+                let request = RequestBody::Blockers { txn: edge.waiter };
+                let response = self.source.ask(shard, request).await?;
+                matches!(response, ShardResponse::Users(now) if now.contains(&edge.blocker))
+            }
+            // The nodes omit the transaction that asks.
+            Some(WaitReport::Nodes(table, mode)) if edge.blocker == self.id => {
+                self.table_modes(table).excludes(mode)
+            }
+            Some(WaitReport::Nodes(table, mode)) => {
+                self.users_of(table, mode, false, Wait::No).await.contains(&edge.blocker)
+            }
+        })
     }
 }

@@ -17,6 +17,7 @@ use super::{Acquired, LockTable, Waiter};
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{LockMode, TableLockBody};
 use crate::step::channel::oneshot;
+use shardforge_base::error::WaitReport;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
@@ -179,6 +180,14 @@ impl LockTable {
             queue[at.min(*last)..at].iter().filter(|place| mode.conflicts().contains(place.mode));
         *last = at.max(*last);
         earlier.map(|place| place.txn).chain(new_users.iter().copied()).collect()
+    }
+
+    /// Returns the report of the nodes, if it names `blocker` as a holder of the table for which `waiter` waits.
+    pub(super) fn reported_use(&self, waiter: TxnId, blocker: TxnId) -> Option<WaitReport> {
+        let table = self.waiting.get(&waiter).and_then(table_of)?;
+        let (queue, at) = self.place_of(table, waiter)?;
+        let TableWaiter { mode, users, .. } = &queue[at];
+        users.as_ref()?.contains(&blocker).then_some(WaitReport::Nodes(table, *mode))
     }
 
     fn place_of(&self, table: TableId, txn: TxnId) -> Option<(&[TableWaiter], usize)> {

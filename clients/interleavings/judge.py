@@ -248,18 +248,19 @@ def futile_wait(mismatch, postgres):
 
 
 def later_row_first(mismatch, postgres):
-    """PostgreSQL stops at an exclusion constraint or a deferrable key. Without these it has the tested outcome.
+    """PostgreSQL stops at an exclusion constraint or a deferrable key. Without that kind it has the tested outcome.
 
     ShardForge checks a batch of rows for one kind of constraint after the other.
     """
-    is_late = re.compile(r" exclude using |add unique .* deferrable").search
-    setup = tuple(sql for sql in mismatch.case.setup if not is_late(sql))
     wanted, found = mismatch.symptom()
-    if postgres is None or setup == mismatch.case.setup or wanted not in ("23P01", "23505", "waits"):
+    if postgres is None or wanted not in ("23P01", "23505", "waits") or found not in ("23505", "waits"):
         return False
     tested = mismatch.expected[:-1] + [mismatch.actual]
-    is_stopped = found in ("23505", "waits")
-    return is_stopped and postgres.run(replace(mismatch.case, setup=setup), DEFAULT, tested) == tested
+    for kind in (" exclude using ", "add unique .* deferrable"):
+        setup = tuple(sql for sql in mismatch.case.setup if not re.search(kind, sql))
+        if setup != mismatch.case.setup and postgres.run(replace(mismatch.case, setup=setup), DEFAULT, tested) == tested:
+            return True
+    return False
 
 
 def undone_second_change(mismatch, postgres):

@@ -2,7 +2,7 @@
 //!
 //! Their indexes accept all entries. A *group* consists of the entries that agree in the first keys with the operator `=`.
 //! Only entries of one group can conflict. A transaction claims its new entries, waits for the conflicting ones that others
-//! are writing, and then reads the group at a new timestamp. If it finds a conflict there, it waits for a writer of that row.
+//! are writing, and then reads the newest entries of the group. If it finds a conflict there, it waits for a writer of that row.
 //! See `docs/decisions/1340-claims-of-entries.md`.
 //!
 //! If the last operator is `&&` and all others are `=`, the ranges of a group are disjoint and sorted. Only the neighbours of the
@@ -16,7 +16,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::claim::ClaimGroup;
+use shardforge_kv::txn::claim::{ClaimGroup, Neighbours};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use shardforge_kv::txn::types::{Isolation, LockWait};
@@ -49,6 +49,8 @@ struct CheckedEntries<'a> {
     positions: BTreeMap<&'a Key, usize>,
     /// The positions to check. Later entries do not count yet.
     range: Range<usize>,
+    /// The stored entries that have arrived with the claims of that range.
+    neighbours: Neighbours,
 }
 
 /// What prevents a new entry.
@@ -120,7 +122,7 @@ pub(crate) async fn claim_deferred(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let entries = decode_all(access, index, keys, context).await?;
-    claim(access, index, &entries, |key| context.open.txn.has_buffered(key), context)
+    claim(access, index, &entries, |key| context.open.txn.has_buffered(key), None, context)
         .await
         .map(drop)
 }
@@ -135,7 +137,8 @@ pub(crate) async fn check_in_order(
     let txn = &context.open.txn;
     let entries = decode_all(access, index, keys, context).await?;
     let positions = entries.iter().enumerate().map(|(at, (key, _))| (*key, at)).collect();
-    let mut checked = CheckedEntries { positions, range: 0..entries.len() };
+    let mut checked =
+        CheckedEntries { positions, range: 0..entries.len(), neighbours: Neighbours::default() };
     let mut waits = 0;
 
     // Check all entries at once. If there is an obstacle, halve the range until it has one entry.
@@ -145,7 +148,7 @@ pub(crate) async fn check_in_order(
         let unclaimed = some.iter().filter(|(key, _)| txn.held_mode(key) == LockMode::None);
         let unclaimed = Vec::from_iter(unclaimed.map(|(key, _)| (Key::clone(key), LockMode::None)));
         let Some((obstacle, error)) =
-            first_obstacle(access, index, some, &checked, context).await?
+            first_obstacle(access, index, some, &mut checked, context).await?
         else {
             checked.range = end..entries.len().min(end + 2 * some.len());
             waits = 0;
@@ -178,24 +181,28 @@ async fn first_obstacle(
     access: &TableAccess,
     index: &IndexDescriptor,
     entries: &[(&Key, Row)],
-    checked: &CheckedEntries<'_>,
+    checked: &mut CheckedEntries<'_>,
     context: &ExecContext,
 ) -> Result<Option<(Obstacle, Option<SqlError>)>, SqlError> {
     let txn = &context.open.txn;
     // A spilled entry needs no claim, because other transactions find its provisional version.
-    let rival = claim(access, index, entries, |key| txn.has_buffered(key), context).await?;
+    let needs_claim = |key: &Key| txn.has_buffered(key);
+    checked.neighbours = Neighbours::default();
+    let neighbours = Some(&mut checked.neighbours);
+    let rival = claim(access, index, entries, needs_claim, neighbours, context).await?;
     if rival.is_some() && 1 < entries.len() {
         return Ok(rival.map(|rival| (rival, None))); // the check is repeated with fewer
     }
 
     // A stored entry is older than a claimed one, so it comes first.
-    let _view = txn.view_newest().await?;
     let groups =
         BTreeSet::from_iter(entries.iter().map(|(_, values)| &values[..group_width(index)]));
     for group in groups {
         if let Some([new, old]) =
             first_conflict(access, index, group, Some(checked), context).await?
         {
+            // The error shows values of the row, which may be newer than the snapshot.
+            let _view = txn.view_newest().await?;
             let error = Box::pin(violation(access, index, [&new, &old], context)).await?;
             return Ok(Some((Obstacle::Stored(old), Some(error))));
         }
@@ -205,17 +212,19 @@ async fn first_obstacle(
     let (Some(rival), [(key, values)]) = (rival, entries) else { return Ok(None) };
     let group = &values[..group_width(index)];
     let entry = request(access, index, group, Span::point(Key::clone(key)));
-    let exists = scan_group(group, entry, context).await?.rows.iter().any(Found::is_own);
-    Ok(exists.then_some((rival, None)))
+    let found = scan_group(group, entry, &checked.neighbours, context).await?;
+    Ok(found.rows.iter().any(Found::is_own).then_some((rival, None)))
 }
 
 /// Claims the entries that `needs_claim` selects. Returns an entry of another transaction for which one of all must wait.
 /// A table whose storage this transaction has created has no other writers, and needs no claims.
+/// `neighbours` gets the stored entries with which the check of each group begins.
 async fn claim(
     access: &TableAccess,
     index: &IndexDescriptor,
     entries: &[(&Key, Row)],
     needs_claim: impl Fn(&Key) -> bool,
+    neighbours: Option<&mut Neighbours>,
     context: &ExecContext,
 ) -> Result<Option<Obstacle>, SqlError> {
     if context.open.is_new(access.descriptor.id) {
@@ -227,17 +236,24 @@ async fn claim(
     for entry in entries {
         by_group.entry(&entry.1[..width]).or_default().push(entry);
     }
-    let mut groups = Vec::from_iter(by_group.iter().map(|(group, entries)| ClaimGroup {
-        hash: group_hash(group),
-        span: Span::prefix(access.index_prefix(index, group).into()),
-        keys:
-            entries.iter().map(|(key, _)| Key::clone(key)).filter(|key| needs_claim(key)).collect(),
+    let mut groups = Vec::from_iter(by_group.iter().map(|(group, entries)| {
+        let span = Span::prefix(access.index_prefix(index, group).into());
+        let keys = entries.iter().map(|(key, _)| *key);
+        let first = keys.clone().min().filter(|_| is_disjoint(access, index));
+        let first_read = neighbours.is_some().then(|| first.unwrap_or(&span.start).clone());
+        let keys = keys.filter(|key| needs_claim(key)).cloned().collect();
+        ClaimGroup { hash: group_hash(group), span, keys, first_read }
     }));
+    let mut unused = Neighbours::default();
+    let neighbours = neighbours.unwrap_or(&mut unused);
     let mut obstacle = None;
     while !groups.is_empty() {
         let is_unlocked = txn.is_unlocked();
         let wait = if is_unlocked { LockWait::No } else { context.facts.wait };
-        let rivals = match txn.claim(access.index_ref(index.id), &mut groups, wait).await {
+        let rivals = match txn
+            .claim(access.index_ref(index.id), &mut groups, neighbours, wait)
+            .await
+        {
             // The duplicate key of an earlier row comes before this wait.
             Err(TxnError::LockTimeout) if is_unlocked => {
                 txn.check_buffered_inserts().await.map_err(|error| context.write_error(error))?;
@@ -287,8 +303,8 @@ async fn remains_after_wait(
             let entry =
                 Span::prefix([&access.index_prefix(index, values), &row[..]].concat().into());
             let group = &values[..group_width(index)];
-            let _view = txn.view_newest().await?;
-            let found = scan_group(group, request(access, index, group, entry), context).await?;
+            let entry = request(access, index, group, entry);
+            let found = scan_group(group, entry, &Neighbours::default(), context).await?;
             Ok(!found.rows.is_empty())
         }
     }
@@ -314,15 +330,17 @@ pub(crate) async fn is_excluded(
     locks.push((key.clone(), txn.held_mode(&key)));
     let entries = [(&key, new)];
     let new = &entries[0].1;
-    let obstacle = match claim(access, index, &entries, |_| true, context).await? {
-        None => newest_conflict(access, index, new, context).await?,
-        rival => rival,
-    };
+    let mut neighbours = Neighbours::default();
+    let obstacle =
+        match claim(access, index, &entries, |_| true, Some(&mut neighbours), context).await? {
+            None => newest_conflict(access, index, new, &neighbours, context).await?,
+            rival => rival,
+        };
     let Some(obstacle) = obstacle else { return Ok(Some(false)) };
     txn.unlock(std::mem::take(locks)).await;
     let remains = remains_after_wait(access, index, &obstacle, context).await?;
     let (true, Obstacle::Stored((old, _))) = (remains, obstacle) else { return Ok(None) };
-    // The commit validates this read, unlike those at a new timestamp.
+    // The commit validates this read, unlike those of the newest entries.
     let again = request(access, index, &old, Span::prefix(access.index_prefix(index, &old).into()));
     if context.open.isolation != Isolation::ReadCommitted && txn.scan(again).await?.rows.is_empty()
     {
@@ -331,15 +349,14 @@ pub(crate) async fn is_excluded(
     Ok(Some(true))
 }
 
-/// Returns a stored entry that conflicts with `new` at a new timestamp.
+/// Returns one of the newest stored entries that conflicts with `new`.
 async fn newest_conflict(
     access: &TableAccess,
     index: &IndexDescriptor,
     new: &Row,
+    neighbours: &Neighbours,
     context: &ExecContext,
 ) -> Result<Option<Obstacle>, SqlError> {
-    let txn = &context.open.txn;
-    let _view = txn.view_newest().await?;
     let group = &new[..group_width(index)];
     let all = Span::prefix(access.index_prefix(index, group).into());
     let place: Key = access.index_prefix(index, new).into();
@@ -349,8 +366,8 @@ async fn newest_conflict(
         let mut left = (start < end).then_some(Span { start, end });
         while let Some(span) = left {
             let whole = request(access, index, group, span);
-            let batch =
-                scan_group(group, ScanRequest { reverse, rows_max, ..whole }, context).await?;
+            let nearest = ScanRequest { reverse, rows_max, ..whole };
+            let batch = scan_group(group, nearest, neighbours, context).await?;
             left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(access, index));
             for found in batch.rows {
                 context.tick(1).await;
@@ -369,10 +386,11 @@ async fn newest_conflict(
 async fn scan_group(
     group: &[Datum],
     request: ScanRequest,
+    neighbours: &Neighbours,
     context: &ExecContext,
 ) -> Result<ScanBatch, SqlError> {
     let route = Route::Hash(group_hash(group));
-    Ok(context.open.txn.scan_claimed(ScanRequest { route, ..request }).await?)
+    Ok(context.open.txn.scan_claimed(ScanRequest { route, ..request }, neighbours).await?)
 }
 
 /// Whether the entries of a group are ranges in ascending order that may not overlap.
@@ -416,7 +434,7 @@ async fn checked_span<'k>(
     while let Some(span) = left {
         let nearest =
             ScanRequest { reverse: true, rows_max, ..request(access, index, prefix, span) };
-        let batch = scan_group(prefix, nearest, context).await?;
+        let batch = scan_group(prefix, nearest, &checked.neighbours, context).await?;
         context.tick(1 + batch.rows.len()).await;
         // An entry of this transaction may still await its check.
         if let Some(before) = batch.rows.into_iter().find(|found| !found.is_own()) {
@@ -458,7 +476,7 @@ async fn first_conflict(
     while let Some(span) = left {
         let request = ScanRequest { rows_max, ..request(access, index, prefix, span) };
         let mut batch = match checked {
-            Some(_) => scan_group(prefix, request, context).await?,
+            Some(checked) => scan_group(prefix, request, &checked.neighbours, context).await?,
             None => context.open.txn.scan(request).await?,
         };
         left = batch.resume;

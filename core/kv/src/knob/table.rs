@@ -127,6 +127,8 @@ knobs! {
     cache_shrunk_parts_max: usize = 8, 1..=64;
     /// The row cache has only the timestamp of a longer value.
     cache_value_bytes_max: usize = 4 << 10, 10..=200;
+    /// The groups of one claim whose response has the neighbours of their new entries. Each may need two reads of the store.
+    claim_neighbourhoods_max: usize = 16, 0..=3;
     /// The results of reads with more keys are not cached, because such reads are seldom repeated.
     cache_keys_max: usize = 1_024, 0..=8;
     /// The memory of all keys of a replica, in bytes. Above it keys are dropped, and their readers fetch all rows once.

@@ -93,6 +93,7 @@ pub struct Machine {
     newest: RefCell<Newest>,
     dead_versions: DeadVersions,
     commits: Cell<u64>,
+    newest_write: Cell<Timestamp>,
     pub(super) identity_changes: IdentityChanges,
     on_verdict: RefCell<Option<OnVerdict>>,
     on_retirement: OnceCell<Box<dyn Fn()>>,
@@ -117,6 +118,7 @@ impl Machine {
             newest: RefCell::default(),
             dead_versions: DeadVersions::default(),
             commits: Cell::new(0),
+            newest_write: Cell::default(),
             identity_changes: IdentityChanges::default(),
             on_verdict: RefCell::default(),
             on_retirement: OnceCell::new(),
@@ -195,6 +197,17 @@ impl Machine {
         self.commits.get()
     }
 
+    /// Returns the highest timestamp of the commits, intents and bulk loads that were applied since the machine was loaded.
+    pub(super) fn newest_write(&self) -> Timestamp {
+        self.newest_write.get()
+    }
+
+    /// Counts a commit, an intent or a batch of a bulk load.
+    fn count_commit(&self, at: Timestamp) {
+        self.commits.update(|count| count + 1);
+        self.newest_write.update(|newest| newest.max(at));
+    }
+
     /// Passes the prepared transactions to a function.
     pub(super) fn with_intents<T>(&self, look: impl FnOnce(&mut Intents) -> T) -> T {
         look(&mut self.state.borrow_mut().intents)
@@ -257,13 +270,13 @@ impl Machine {
     fn apply_part(&self, part: Part, batch: &mut WriteBatch) {
         match part {
             Part::Commit { at, writes, .. } => {
-                self.commits.set(self.commits.get() + 1);
+                self.count_commit(at);
                 self.note_newest(at, &writes);
                 self.apply_marker(writes.first().map(|write| &write.key), at, batch);
                 apply_versions(at, writes, batch);
             }
             Part::Prepare { txn, at, piece, writes, participants } => {
-                self.commits.set(self.commits.get() + 1);
+                self.count_commit(at);
                 self.note_newest(at, &writes);
                 let keys = writes.iter().map(|write| (write.index, write.key.clone())).collect();
                 let prepared = PreparedPart { txn, piece, participants, keys, committed: false };
@@ -282,7 +295,7 @@ impl Machine {
                 }
             }
             Part::Ingest { at, index, remember, rows, .. } => {
-                self.commits.set(self.commits.get() + 1);
+                self.count_commit(at);
                 self.newest.borrow_mut().loaded(load::rows(&rows), at, remember);
                 batch.ops.push(WriteOp::Load(family_of(index), load::span(&rows).into(), rows));
             }

@@ -232,6 +232,7 @@ impl Replica {
         match &request.body {
             RequestBody::Get(body) => self.try_get(term, body),
             RequestBody::Lock(body) => self.try_lock_in_order(term, body),
+            RequestBody::Claim(body) => self.try_claim_entry(term, body),
             RequestBody::Timestamp(body) => self.try_timestamps(term, body).map(Ok),
             // All others wait for locks or for the log.
             _ => None,

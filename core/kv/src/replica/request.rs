@@ -26,7 +26,7 @@ mod fragment;
 mod history;
 mod lock;
 
-pub use claim::{ClaimBody, ClaimPage};
+pub use claim::{ClaimBody, ClaimPage, StoredEntries};
 pub use commit::{
     ClientSequence, CommitBody, CommitOutcome, Expect, LockedKey, Participant, ResolveBody,
     SettleBody, ShardWrite, SpillBody,
@@ -233,7 +233,7 @@ pub enum RequestBody {
     ClockHistory,
     /// Claims new entries of an exclusion constraint. Response: `Claimed`.
     Claim(Box<ClaimBody>),
-    /// Reads a span that `Claim` has listed, without locks. It waits for no commit with a latch, and pushes none. Response: `Rows`.
+    /// Reads the newest entries of a span that `Claim` has listed. It waits for no commit with a latch, and pushes none. Response: `Entries`.
     ScanClaimed(ScanBody),
     /// Locks keys in their order. Response: `Locks`.
     Lock(LockBody),
@@ -626,6 +626,8 @@ pub enum ShardResponse {
     Leased(bool),
     /// To `ReturnValues`. `None` if the node has none, or keeps them.
     Returned(Option<UnusedValues>),
+    /// To `ScanClaimed`: the first part of the span.
+    Entries(Box<StoredEntries>),
 }
 
 impl ShardResponse {

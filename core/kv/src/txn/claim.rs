@@ -1,7 +1,7 @@
 //! Claims: the locks of new entries in an index whose entries can conflict without being equal.
 //!
 //! A transaction claims its entry, and then lists the entries that others are writing. It waits for those that conflict and
-//! were claimed before its own. At last it reads the committed entries. A commit fails if one of its claims was lost.
+//! were claimed before its own. At last it reads the committed entries; the nearest ones arrive with the claim. A commit fails if one of its claims was lost.
 //! See `docs/decisions/1340-claims-of-entries.md`.
 //!
 //! Not here: which entries conflict (`execute::exclusion`).
@@ -16,10 +16,11 @@ use super::transaction::{Locked, Transaction, unexpected};
 use super::types::{CommandNumber, Found, GetRequest, LockWait, ScanBatch, ScanRequest};
 use crate::knob;
 use crate::replica::request::{
-    ClaimBody, GetBody, LockMode, LockToken, RequestBody, ScanBody, ShardResponse,
+    ClaimBody, GetBody, LockMode, LockToken, RequestBody, ScanBody, ShardResponse, StoredEntries,
 };
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::timestamp::Timestamp;
 
 /// Entries of one shard that can conflict with each other.
 #[derive(Clone, Debug)]
@@ -30,11 +31,27 @@ pub struct ClaimGroup {
     pub span: Span,
     /// The new entries that are not claimed yet.
     pub keys: Vec<Key>,
+    /// The key beside which the stored entries will be read.
+    pub first_read: Option<Key>,
+}
+
+/// Stored entries that have arrived with claims. [`Transaction::scan_claimed`] needs no request for them.
+#[derive(Debug, Default)]
+pub struct Neighbours(Vec<StoredEntries>);
+
+/// Whether a scan can begin in entries that were read.
+fn begins_in(request: &ScanRequest, entries: &StoredEntries) -> bool {
+    let Span { start, end } = &entries.span;
+    match request.reverse {
+        false => *start <= request.span.start && request.span.start < *end,
+        true => *start < request.span.end && request.span.end <= *end,
+    }
 }
 
 impl Transaction {
     /// Claims the keys of some groups, and returns a part of the entries that other transactions are writing in them. Removes
     /// what is done from `groups`; call it until none is left. A group is listed only after all its keys are claimed.
+    /// Its first stored entries are then added to `neighbours`.
     ///
     /// # Errors
     ///
@@ -43,9 +60,11 @@ impl Transaction {
         &self,
         index_ref: IndexRef,
         groups: &mut Vec<ClaimGroup>,
+        neighbours: &mut Neighbours,
         wait: LockWait,
     ) -> Result<Vec<(Key, LockToken)>, TxnError> {
-        Box::pin(rerouted(async || self.claim_in_shard(index_ref, groups, wait).await)).await
+        let attempt = async || self.claim_in_shard(index_ref, groups, neighbours, wait).await;
+        Box::pin(rerouted(attempt)).await
     }
 
     /// Sends one request for the groups in the shard of the last one.
@@ -53,6 +72,7 @@ impl Transaction {
         &self,
         index_ref: IndexRef,
         groups: &mut Vec<ClaimGroup>,
+        neighbours: &mut Neighbours,
         wait: LockWait,
     ) -> Result<Vec<(Key, LockToken)>, TxnError> {
         let ReadPoint { at, last_batch } = self.read_point(CommandNumber::NEWEST).await?;
@@ -72,7 +92,7 @@ impl Transaction {
                 if 0 < left {
                     break;
                 }
-                spans.push(group.span.clone());
+                spans.push((group.span.clone(), group.first_read.clone()));
             }
         }
         let lock = LockMode::Exclusive;
@@ -109,6 +129,8 @@ impl Transaction {
                 groups[place].span.start = resume;
             }
         }
+        let space = knob::keys_read_max().saturating_sub(neighbours.0.len());
+        neighbours.0.extend(page.neighbours.into_iter().take(space));
         Ok(page.rivals)
     }
 
@@ -117,16 +139,65 @@ impl Transaction {
         self.state.borrow().locked.get(key).is_none_or(|lock| rival < lock.token)
     }
 
-    /// As [`Self::scan`], in a group that [`Self::claim`] has listed before [`Self::view_newest`] began. The route must be the
-    /// hash of that group. It may return more rows than requested. It may lack entries that were listed or are claimed later, and delays no commit.
+    /// Scans the newest entries of a group that [`Self::claim`] has listed. The route must be the hash of that group. The batch may have
+    /// more rows than requested, and may lack entries that were listed or are claimed later.
+    /// The scan delays no commit. The transaction will commit above the changes that it has found.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if the shard does not answer.
-    pub async fn scan_claimed(&self, request: ScanRequest) -> Result<ScanBatch, TxnError> {
-        let ScanRequest { index_ref, route: Route::Hash(hash), reverse, .. } = request else {
-            return self.scan(request).await;
+    pub async fn scan_claimed(
+        &self,
+        request: ScanRequest,
+        neighbours: &Neighbours,
+    ) -> Result<ScanBatch, TxnError> {
+        let ScanRequest { route: Route::Hash(hash), ref span, reverse, .. } = request else {
+            return Box::pin(self.scan(request)).await;
         };
+        let requested;
+        let stored = match neighbours.0.iter().find(|entries| begins_in(&request, entries)) {
+            Some(entries) => entries,
+            None => {
+                requested = Box::pin(self.request_entries(&request, hash)).await?;
+                &*requested
+            }
+        };
+        self.commit_above(stored.at);
+        let resume = Some(match reverse {
+            false => Span { start: stored.span.end.clone(), end: span.end.clone() },
+            true => Span { start: span.start.clone(), end: stored.span.start.clone() },
+        });
+        let resume = resume.filter(|rest| !rest.is_empty());
+
+        // The batch also ends after the requested number of the transaction's own writes.
+        let buffer = &self.state.borrow().buffer;
+        let covered = request.span.scanned(resume.as_ref(), reverse);
+        let resume = match buffer.nth_key(&covered, reverse, request.rows_max) {
+            Some(key) if reverse => Some(Span { end: key.successor(), ..request.span.clone() }),
+            Some(key) => Some(Span { start: key.clone(), ..request.span.clone() }),
+            None => resume,
+        };
+        let covered = request.span.scanned(resume.as_ref(), reverse);
+        let mut rows = Vec::with_capacity(stored.rows.len());
+        for (key, stored) in stored.rows.iter().filter(|(key, _)| covered.contains(&key.0)) {
+            let found = |row| Found { key: key.clone(), row, version: Some(stored.at) };
+            rows.extend(live_row(stored.clone())?.map(found));
+        }
+        if reverse {
+            rows.reverse();
+        }
+        let own_writes = buffer.within(&covered, CommandNumber::NEWEST);
+        let rows = overlay(rows, own_writes, reverse);
+        Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
+    }
+
+    /// Asks the shard of a hash for the first part of a scan.
+    async fn request_entries(
+        &self,
+        request: &ScanRequest,
+        hash: u16,
+    ) -> Result<Box<StoredEntries>, TxnError> {
+        let ScanRequest { index_ref, reverse, .. } = *request;
         let ReadPoint { at, last_batch } = self.read_point(CommandNumber::NEWEST).await?;
         let ask = async || {
             let shard = self.source.router.cache().map().route_row(index_ref, hash);
@@ -143,29 +214,18 @@ impl Transaction {
             };
             self.source.ask(shard, RequestBody::ScanClaimed(body)).await
         };
-        let (stored, resume) = match Box::pin(rerouted(ask)).await? {
-            ShardResponse::Rows { rows, resume, .. } => (rows, resume),
-            other => return Err(unexpected(&other)),
-        };
-        let mut rows = Vec::with_capacity(stored.len());
-        for (key, stored) in stored {
-            let version = Some(stored.at);
-            rows.extend(live_row(stored)?.map(|row| Found { key, row, version }));
+        match rerouted(ask).await? {
+            ShardResponse::Entries(entries) => Ok(entries),
+            other => Err(unexpected(&other)),
         }
+    }
 
-        // The batch also ends after the requested number of the transaction's own writes.
-        let buffer = &self.state.borrow().buffer;
-        let covered = request.span.scanned(resume.as_ref(), reverse);
-        let resume = match buffer.nth_key(&covered, reverse, request.rows_max) {
-            Some(key) if reverse => Some(Span { end: key.successor(), ..request.span.clone() }),
-            Some(key) => Some(Span { start: key.clone(), ..request.span.clone() }),
-            None => resume,
-        };
-        let covered = request.span.scanned(resume.as_ref(), reverse);
-        rows.retain(|found| covered.contains(&found.key.0));
-        let own_writes = buffer.within(&covered, CommandNumber::NEWEST);
-        let rows = overlay(rows, own_writes, reverse);
-        Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
+    /// Makes the commit follow a read at a timestamp. Otherwise a snapshot could have a new entry beside a deleted one.
+    fn commit_above(&self, read_at: Timestamp) {
+        let state = &mut *self.state.borrow_mut();
+        if state.at < read_at {
+            state.locked_floor = state.locked_floor.max(read_at);
+        }
     }
 
     /// Waits for the transaction that writes a key, and returns the newest row. It keeps no lock.

@@ -442,11 +442,12 @@ impl TableAccess {
     pub fn key_values(&self, index: &IndexDescriptor, key: &Key) -> Result<Vec<Datum>, CodecError> {
         let columns = key.0.get(PREFIX_BYTES..).ok_or(CodecError::Malformed("short key"))?;
         let mut reader = KeyReader::new(columns);
-        let decode = |column: &shardforge_planner::catalog::descriptor::IndexColumn| {
+        let mut values = Vec::with_capacity(index.columns.len());
+        for column in &index.columns {
             let ty = index.key_type(&self.descriptor, column.column);
-            decode_key_column(&mut reader, ty, column.descending)
-        };
-        index.columns.iter().map(decode).collect()
+            values.push(decode_key_column(&mut reader, ty, column.descending)?);
+        }
+        Ok(values)
     }
 
     /// Decodes the first column of an index key.

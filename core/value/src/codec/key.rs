@@ -408,7 +408,11 @@ fn decode_all<'t>(
     reader: &mut KeyReader<'_>,
     types: impl Iterator<Item = &'t DataType>,
 ) -> Result<Vec<Datum>, CodecError> {
-    types.map(|ty| decode(reader, ty)).collect()
+    let mut values = Vec::with_capacity(types.size_hint().0);
+    for ty in types {
+        values.push(decode(reader, ty)?);
+    }
+    Ok(values)
 }
 
 fn decode_compound(reader: &mut KeyReader<'_>, ty: CompoundType) -> Result<Datum, CodecError> {

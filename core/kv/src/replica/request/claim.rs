@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{GetBody, LockToken};
+use super::{GetBody, LockToken, StoredVersion};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 
@@ -11,8 +11,8 @@ use shardforge_base::timestamp::Timestamp;
 pub struct ClaimBody {
     /// The locks to take. There may be no keys.
     pub locks: GetBody,
-    /// The spans to list.
-    pub spans: Vec<Span>,
+    /// The spans to list. Each may have a key whose stored neighbours are wanted.
+    pub spans: Vec<(Span, Option<Key>)>,
 }
 
 /// The response to a [`ClaimBody`].
@@ -26,4 +26,17 @@ pub struct ClaimPage {
     pub listed: u32,
     /// The first key of the next span that is not listed, if a part of it is.
     pub resume: Option<Key>,
+    /// The nearest entries on both sides of the wanted keys, for the first spans that are listed completely.
+    pub neighbours: Vec<StoredEntries>,
+}
+
+/// All committed entries of a span, and the reader's spilled ones.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct StoredEntries {
+    /// The span that was read.
+    pub span: Span,
+    /// The live entries in ascending order.
+    pub rows: Vec<(Key, StoredVersion)>,
+    /// The timestamp of the read. No write that the leader had applied before is above it.
+    pub at: Timestamp,
 }

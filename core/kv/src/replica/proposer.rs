@@ -1,7 +1,9 @@
 //! Group commit: batches proposals into Raft log entries.
 //!
-//! Only a few entries are in flight at a time. Parts that arrive meanwhile are collected into the next entry. Latches
-//! and locks are released by a task of its own, so this also happens if the statement is cancelled.
+//! Only a few entries are in flight at a time. Parts that arrive meanwhile are collected into the next entry. It waits until it has as many
+//! parts as are in flight, because a small entry would take a whole sync and round trip from the later parts.
+//!
+//! Latches and locks are released by a task of its own, so this also happens if the statement is cancelled.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -68,6 +70,8 @@ pub(super) struct Proposer {
     queue: VecDeque<Proposal>,
     queued_bytes: usize,
     in_flight: usize,
+    /// The parts of the entries in flight.
+    parts_in_flight: usize,
     /// Whether a part in the queue needs an entry now.
     is_due: bool,
     /// The fences that are in the queue or in flight: a table and a version, with the number of their proposals.
@@ -106,10 +110,11 @@ impl Proposer {
         !self.is_due && senders.any(|sender| sender.is_closed())
     }
 
-    /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
+    /// Removes the parts of the next entry from the queue. Returns `None` if none is due, or if it must wait for the entries
     /// in flight.
     fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
-        if !self.is_due || knob::entries_in_flight_max() <= self.in_flight {
+        let has_space = self.in_flight < knob::entries_in_flight_max();
+        if !self.is_due || !has_space || self.queue.len() < self.parts_in_flight {
             return None;
         }
         let term = self.queue.front()?.term;
@@ -132,8 +137,15 @@ impl Proposer {
             tails.push(next.tail);
         }
         self.in_flight += 1;
+        self.parts_in_flight += parts.len();
         self.is_due = !self.queue.is_empty();
         Some((term, parts, tails))
+    }
+
+    /// Records that the outcome of an entry with so many parts is known.
+    fn end_batch(&mut self, part_count: usize) {
+        self.in_flight -= 1;
+        self.parts_in_flight -= part_count;
     }
 }
 
@@ -254,7 +266,7 @@ impl Replica {
             Err(error) => Err(error),
         };
         let result = result.map_err(ReplicaError::from);
-        self.proposer.borrow_mut().in_flight -= 1;
+        self.proposer.borrow_mut().end_batch(tails.len());
         if result.is_ok() && tails.iter().any(|tail| tail.prepares) {
             self.watch_prepared(term);
         }
@@ -280,5 +292,34 @@ impl Replica {
         let command = Command { term, epoch: FIRST_EPOCH, parts: vec![Part::Scrub(order)] };
         self.ports.consensus.propose(term, command.encode()).await?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardforge_base::timestamp::Timestamp;
+
+    /// Queues some parts, and returns the number of parts in the entry that is proposed then.
+    fn propose(proposer: &mut Proposer, count: usize) -> usize {
+        for _ in 0..count {
+            let part = Part::OracleLimit(Timestamp::ZERO);
+            proposer.queued_bytes += part.size();
+            proposer.queue.push_back(Proposal { term: 1, part, tail: Tail::default() });
+            proposer.is_due = true;
+        }
+        proposer.next_batch().map_or(0, |(_, parts, _)| parts.len())
+    }
+
+    #[test]
+    fn a_second_entry_waits_until_it_has_as_many_parts_as_the_first() {
+        let proposer = &mut Proposer::default();
+        assert_eq!([3, 1, 1, 1, 9].map(|count| propose(proposer, count)), [3, 0, 0, 3, 0]);
+        proposer.end_batch(3);
+        assert_eq!([0, 1].map(|count| propose(proposer, count)), [9, 0]);
+        proposer.end_batch(3);
+        assert_eq!(propose(proposer, 0), 0);
+        proposer.end_batch(9);
+        assert_eq!(propose(proposer, 0), 1);
     }
 }

@@ -119,6 +119,7 @@ implementations! {
     yb_servers(14641) => super::topology::servers();
     ctid(9289) => address::of_row(_, _, _);
     xmin(9524) => address::stamp(_);
+    tableoid(9539) => address::table(_);
     tableoid(9226) => partition_of(_, _, _);
     pg_partition_root(3424) => root(_);
     pg_partition_ancestors(3425) => ancestors(_);

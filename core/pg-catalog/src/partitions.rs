@@ -371,7 +371,7 @@ pub(crate) fn tree(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
     Ok(Datum::array(DataType::Unknown, all.into_iter().flat_map(row).collect()))
 }
 
-/// `tableoid` in a partitioned table. `row` has the values of the columns in partition keys.
+/// `tableoid` of a row that is written to a partitioned table. `row` has the values of the columns in partition keys.
 pub(crate) fn partition_of(
     context: &ExecContext,
     mut oid: u32,

@@ -62,8 +62,11 @@ impl Binder<'_> {
                     || assignments.iter().any(|(ordinal, _)| *ordinal == at)
             })
         {
-            for column in self.level().scope.columns.iter_mut().filter(|column| {
-                column.table_oid == table.oid && matches!(column.origin, ColumnOrigin::Scan(_))
+            // The columns of the target come first. FROM can name its table again.
+            let columns = &mut self.level().scope.columns;
+            let target = columns.first().and_then(|column| column.table.clone());
+            for column in columns.iter_mut().filter(|column| {
+                column.table == target && matches!(column.origin, ColumnOrigin::Scan(_))
             }) {
                 column.origin = ColumnOrigin::Row;
             }

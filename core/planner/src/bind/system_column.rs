@@ -1,11 +1,14 @@
 //! Binds system columns.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::scope::{ColumnOrigin, Scope, ScopeColumn};
 use crate::catalog::authorize::Operation;
+use crate::catalog::descriptor::TableDescriptor;
+use crate::catalog::snapshot::Catalog;
 use crate::plan::{LogicalPlan, ScanSource};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
@@ -72,7 +75,7 @@ impl Binder<'_> {
         let (expr, ty) = match (number, first.origin) {
             (TABLE_OID, _) => {
                 let Some(value) = self.table_oid(depth, &first, position) else { return Ok(None) };
-                (self.if_present(depth, &first, value), DataType::Oid)
+                (value, DataType::Oid)
             }
             (CTID, ColumnOrigin::Scan(Some(id))) => {
                 let args = vec![
@@ -224,26 +227,60 @@ impl Binder<'_> {
     }
 
     /// Returns the OID of the table or partition that stores the row with the column `first`.
-    /// Returns `None` if a column of a partition key is not in the scope.
+    /// Returns `None` as [`Self::destination`] does.
     fn table_oid(&mut self, depth: usize, first: &ScopeColumn, position: u32) -> Option<Expr> {
         // A table with descendants has a hidden column with the OID.
         let mut columns = self.levels[depth].scope.columns.iter();
         if let Some(oid_column) =
             columns.find(|column| column.table.is_none() && column.schema == first.table).cloned()
         {
-            return Some(self.found(depth, oid_column.index, oid_column.ty, position).expr);
+            let value = self.found(depth, oid_column.index, oid_column.ty, position).expr;
+            return Some(self.if_present(depth, first, value));
         }
 
         // For a table without partitions, the OID is a constant.
-        let oid = Expr::Const(Datum::Oid(first.table_oid), DataType::Oid);
-        let Some(catalog) = self.names.scope().map(|scope| scope.catalog) else { return Some(oid) };
-        let Some(table) =
-            catalog.table_by_oid(first.table_oid).filter(|table| table.partitioning.is_some())
+        let catalog = self.names.scope().map(|scope| scope.catalog);
+        let table = catalog.and_then(|catalog| catalog.table_by_oid(first.table_oid));
+        let Some((catalog, table)) = catalog.zip(table.filter(|table| table.routing().is_some()))
         else {
-            return Some(oid);
+            return Some(self.if_present(
+                depth,
+                first,
+                Expr::constant(Datum::Oid(first.table_oid)),
+            ));
         };
 
-        // Otherwise compute the partition from the columns of all partition keys. The other columns are null.
+        // A row of an old snapshot can be outside the present bounds of its partition, so only its id shows where it is.
+        let is_written = self.levels[depth].returned.is_some_and(|(at, _)| at == first.index);
+        match first.origin {
+            ColumnOrigin::Scan(Some(id)) | ColumnOrigin::Merged(id) if !is_written => {
+                let args = vec![self.found(depth, id, DataType::Bytea, position).expr];
+                Some(Expr::Call { function: FunctionId::ROW_TABLE, args, ty: DataType::Oid })
+            }
+            // As for `ctid`.
+            ColumnOrigin::Scan(None) if !is_written => {
+                self.addressed.extend(first.table.clone());
+                Some(Expr::Const(Datum::Null, DataType::Oid))
+            }
+            // The statement writes this row.
+            _ => {
+                let value = self.destination(depth, first, table, catalog, position)?;
+                Some(self.if_present(depth, first, value))
+            }
+        }
+    }
+
+    /// Returns the OID of the partition whose bounds contain the row with the column `first`.
+    /// Returns `None` if a column of a partition key is not in the scope.
+    fn destination(
+        &mut self,
+        depth: usize,
+        first: &ScopeColumn,
+        table: &Rc<TableDescriptor>,
+        catalog: &Catalog,
+        position: u32,
+    ) -> Option<Expr> {
+        // Only the columns of the partition keys are read. The other ones are null.
         let mut args = vec![Expr::constant(Datum::Null); table.columns.len()];
         let keys = catalog.partition_tree(table).flat_map(|member| {
             member
@@ -264,7 +301,7 @@ impl Binder<'_> {
             self.note_column(table.oid, attnum);
             args[at] = self.found(depth, key_column.index, key_column.ty, position).expr;
         }
-        args.insert(0, oid);
+        args.insert(0, Expr::constant(Datum::Oid(table.oid)));
         Some(Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid })
     }
 }

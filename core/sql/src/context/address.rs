@@ -6,11 +6,12 @@
 //! * After the transaction has updated or deleted a row, no row has its address.
 
 use std::ops::Range;
+use std::rc::Rc;
 
 use super::execution::ExecContext;
 use crate::store::table_access::{PREFIX_BYTES, TableAccess, VERSION_BYTES};
 use shardforge_base::error::SqlError;
-use shardforge_base::id::IndexId;
+use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::key::Key;
 use shardforge_base::{budget, work};
 use shardforge_kv::storage::provisional::OWN_VERSION;
@@ -62,6 +63,20 @@ pub fn of_row(
 /// Returns `xmin` for the id of a row.
 pub fn stamp(_: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
     Ok(id.first_chunk().map_or(Datum::Null, |stamp| Datum::Oid(u32::from_be_bytes(*stamp))))
+}
+
+/// Returns `tableoid` for the id of a row. Its key begins with the id of the storage from which it was read.
+pub fn table(context: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
+    let prefix = id.get(VERSION_BYTES..).and_then(<[u8]>::first_chunk);
+    let Some(prefix) = prefix else { return Ok(Datum::Null) };
+    let storage = TableId(u32::from_be_bytes(*prefix));
+    // A table can be newer than the snapshot, and the storage of the snapshot can have been replaced.
+    let catalog = context.catalog()?;
+    let snapshot = Rc::clone(&catalog).of_snapshot();
+    let found = [&*catalog, catalog.present(), &*snapshot]
+        .into_iter()
+        .find_map(|catalog| catalog.table_of_rows(storage));
+    Ok(found.map_or(Datum::Null, |table| Datum::Oid(table.oid)))
 }
 
 /// Returns the `ctid` of a row that the transaction may have written. Each recorded change of its key gives a new one.

@@ -145,6 +145,7 @@ declarations! {
     #[sql(3424 pg_partition_root(REGCLASS) -> REGCLASS, Immutable)]
     #[sql(9289 ctid(OID, BYTEA, BOOL) -> TID, Stable, internal)]
     #[sql(9524 xmin(BYTEA) -> XID, Stable, internal)]
+    #[sql(9539 tableoid(BYTEA) -> OID, Stable, internal)]
     #[sql(9521 current_of(TEXT, OID) -> TID, Stable, lax, internal)]
     #[sql(9226 tableoid(OID) -> OID, Stable, lax, internal)]
     #[sql(2999 pg_relation_filenode(REGCLASS) -> OID, Stable)]

@@ -33,12 +33,14 @@ impl FunctionId {
     pub const CHECK_DOMAIN: Self = Self(9204);
     /// Returns the last value of a sequence and whether it was used, as a record.
     pub const SEQUENCE_STATE: Self = Self(9205);
-    /// Returns the OID of the partition for a row. The arguments are the OID of the table and its columns.
+    /// Returns the OID of the partition for a row that is written. The arguments are the OID of the table and its columns.
     pub const PARTITION_OF: Self = Self(9226);
     /// Returns `ctid`. The arguments are the OID of a table, the column that identifies its row, and whether the statement has updated it.
     pub const ROW_ADDRESS: Self = Self(9289);
     /// Returns `xmin` for bytes that begin with the stamp of a row, as its id does.
     pub const ROW_STAMP: Self = Self(9524);
+    /// Returns the OID of the table from which a row was read. The argument is the column that identifies the row.
+    pub const ROW_TABLE: Self = Self(9539);
     /// Returns `ctid` of the current row of a cursor. The arguments are its name and the OID of a table.
     pub const CURRENT_OF: Self = Self(9521);
     /// The conditions of TABLESAMPLE without and with REPEATABLE.

@@ -9,6 +9,8 @@ use crate::constraints;
 use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::partition::Partitioning;
@@ -42,11 +44,27 @@ pub(crate) async fn destination(
         if table.routing().and_then(Partitioning::default_part) == Some(oid)
             && catalog.table_by_oid(table.oid).is_some_and(|newest| newest.version != table.version)
         {
-            Box::pin(check_within(part, privilege::INSERT, &row, context)).await?;
+            Box::pin(check_narrowed(part, &row, context)).await?;
         }
         access = access_in(&catalog, part);
     }
     Ok(access)
+}
+
+/// As [`check_within`], for a default partition whose bounds are newer than the plan. At SERIALIZABLE the error is 40001, because the
+/// plan has the bounds of the snapshot, which can be much older than the statement.
+async fn check_narrowed(
+    part: &TableDescriptor,
+    row: &[Datum],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let checked = check_within(part, privilege::INSERT, row, context).await;
+    checked.map_err(|error| match context.open.isolation {
+        Isolation::Serializable if error.state == sqlstate::CHECK_VIOLATION => {
+            TxnError::Serialization("the partition for a row is newer than the snapshot").into()
+        }
+        Isolation::Serializable | Isolation::RepeatableRead | Isolation::ReadCommitted => error,
+    })
 }
 
 /// Returns the OID of the partition directly below a table that accepts a row. Fails with 23514 if there is none.

@@ -8,7 +8,10 @@ use crate::coverage;
 use crate::evaluator::Evaluator;
 use crate::point::RowQuery;
 use crate::run::PlanState;
-use crate::table_uses::{is_brief, locks, may_remove_referenced_keys, named_locks};
+use crate::table_uses::{
+    has_scanned_partition, is_brief, locks, may_remove_referenced_keys, named_locks,
+    named_relations,
+};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
 use shardforge_base::error::{ErrorCause, SqlError};
@@ -35,6 +38,7 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::objects::path_bytes;
 use shardforge_sql::context::services::Services;
 use shardforge_sql::context::temporary::{PG_TEMP, TemporaryObjects, is_temporary};
+use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::context::wire::moment_micros;
 use shardforge_sql::protocol::FieldDescription;
 use shardforge_sql::store::table_access::TableAccess;
@@ -76,7 +80,7 @@ pub struct PlanFacts {
 impl PlanFacts {
     /// Returns the catalog of the statement's transaction and the names of its session.
     pub async fn of(context: &ExecContext) -> Result<Self, SqlError> {
-        Ok(Self::within(context.open.catalog().await?, context))
+        Ok(Self::within(context.open.for_plans(context.open.catalog().await?), context))
     }
 
     /// Returns the schema in a name. `pg_temp` is the schema of the session's temporary objects.
@@ -263,8 +267,10 @@ pub struct Planned {
     pub search_path: Rc<[String]>,
     /// The table, if the statement writes one or only scans one.
     pub access: Option<Rc<TableAccess>>,
-    /// The locks of tables and views that it takes before it runs, in their order.
+    /// The locks of tables and views that it may take before it runs, in their order.
     pub tables: Rc<[(TableId, TableLockMode)]>,
+    /// The OIDs of the relations that it names, if its parameters may exclude partitions from these locks.
+    named: Option<Box<[u32]>>,
     /// Whether it reads data of its snapshot beside its tables: through a system view, a STABLE routine or a built-in function.
     pub reads_indirectly: bool,
     /// Whether table uses need not be recorded if the transaction consists only of this statement.
@@ -290,6 +296,23 @@ pub struct Planned {
     pub bytes: usize,
     /// The epoch of the statistics and the settings that it was optimized with.
     pub tuned_for: (u64, DisabledMethods),
+}
+
+impl Planned {
+    /// Returns those of [`Self::tables`] that a run with these parameters needs.
+    #[inline]
+    pub fn tables_for(
+        &self,
+        values: &[Datum],
+        open: &OpenTransaction,
+    ) -> Rc<[(TableId, TableLockMode)]> {
+        if let Some(named) = &self.named
+            && let Some(catalog) = open.held_catalog()
+        {
+            return locks(&self.plan, named, values, &catalog);
+        }
+        Rc::clone(&self.tables)
+    }
 }
 
 /// Plans a statement.
@@ -421,7 +444,10 @@ fn bind_and_optimize(
     };
 
     let may_begin_early = is_simple && names.may_run_twice(&plan.root, tables.len());
-    let tables = locks(&plan, &tables, &facts.catalog);
+    let named = named_relations(&tables, &facts.catalog);
+    let tables = locks(&plan, &named, &[], &facts.catalog);
+    let may_prune =
+        !plan.parameters.is_empty() && has_scanned_partition(&tables, &named, &facts.catalog);
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
         fields: has_result
@@ -443,6 +469,7 @@ fn bind_and_optimize(
         reads_indirectly: names.reads_indirectly.get(),
         is_brief: is_simple && is_brief(&plan, tables.len(), &facts.catalog),
         tables,
+        named: may_prune.then(|| named.into()),
         row_query: access.as_ref().filter(|_| is_simple).and_then(|_| RowQuery::of(&plan)),
         access,
         plan: Rc::new(plan),

@@ -184,7 +184,7 @@ impl Scanner {
     ) -> Result<Self, SqlError> {
         let mut scanner = Self::idle(scan, access, Some(index), run)?;
         scanner.count_runs(scan, wanted.len());
-        if let Some(partitioning) = access.descriptor.routing() {
+        if let Some(partitioning) = access.descriptor.scan_routing() {
             scanner.partitions = Some(PartitionScanners::lookup(
                 scan,
                 &access.descriptor,

@@ -12,6 +12,7 @@ use shardforge_planner::plan::ChangeSource;
 use shardforge_planner::plan::PhysicalPlan;
 use shardforge_planner::plan::{DeletePlan, Plan, PlanRoot, TableScan, UpdatePlan};
 use shardforge_sql::context::authority::usable_path;
+use shardforge_value::datum::Datum;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -42,13 +43,15 @@ pub(crate) fn is_brief(plan: &Plan, tables: usize, catalog: &Catalog) -> bool {
 }
 
 /// Returns the locks that a statement takes before it runs: first that of its target, then those of the `named` relations in their
-/// order, then those of the partitions that it scans. A partition for a new row is locked when the row reaches it,
-/// and a foreign key takes its modes when a check or an action runs.
+/// order, then those of the partitions that it scans with the `values` of its parameters. Without values, it may scan each planned one.
+/// A partition for a new row is locked when the row reaches it, and a foreign key takes its modes when a check or an action runs.
 pub(crate) fn locks(
     plan: &Plan,
     named: &[u32],
+    values: &[Datum],
     catalog: &Catalog,
 ) -> Rc<[(TableId, TableLockMode)]> {
+    let run = PlannedRun { plan, values, catalog };
     let roots = || plan.changes.iter().map(|(_, root)| root).chain([&plan.root]);
     let mut modes = BTreeMap::new();
     let mut scans: Vec<&TableScan> = Vec::new();
@@ -60,7 +63,7 @@ pub(crate) fn locks(
         if let PlanRoot::Update(UpdatePlan { source: ChangeSource::Scan(source), .. })
         | PlanRoot::Delete(DeletePlan { source: ChangeSource::Scan(source), .. }) = root
         {
-            add_scanned(&source.scan, TableLockMode::RowExclusive, catalog, &mut modes);
+            run.add_scanned(&source.scan, TableLockMode::RowExclusive, &mut modes);
         }
         if let Some(target) = root.target() {
             raise(&mut modes, target.oid, TableLockMode::RowExclusive);
@@ -81,14 +84,8 @@ pub(crate) fn locks(
     }
     scans
         .into_iter()
-        .for_each(|scan| add_scanned(scan, TableLockMode::AccessShare, catalog, &mut modes));
+        .for_each(|scan| run.add_scanned(scan, TableLockMode::AccessShare, &mut modes));
 
-    // The binder has looked up all partitions of a named table, also those that the plan does not scan.
-    let all_named = BTreeSet::from_iter(named);
-    let is_wanted = |oid: &u32| {
-        let parent = catalog.table_by_oid(*oid).and_then(|table| table.parent.as_ref());
-        parent.is_none_or(|parent| !all_named.contains(&parent.oid))
-    };
     let is_view = |oid: &u32| catalog.view_by_oid(*oid).is_some();
     let target = plan.root.target().map(|table| table.oid);
     // The views above the target precede it.
@@ -103,7 +100,7 @@ pub(crate) fn locks(
             false => is_locked = modes.get(oid) == Some(&TableLockMode::RowShare),
         }
     }
-    let order = views.chain(target).chain(named.iter().copied().filter(is_wanted));
+    let order = views.chain(target).chain(named.iter().copied());
     let mut seen = BTreeSet::new();
     let relations = order.chain(modes.keys().copied()).filter(|oid| seen.insert(*oid));
     let relations = relations.filter_map(|oid| catalog.relation_by_oid(oid));
@@ -116,6 +113,26 @@ pub(crate) fn locks(
             relation.lock_ids().map(move |id| (id, mode))
         })
         .collect()
+}
+
+/// Returns the relations that the binder has `found`, without the partitions of those among them. It finds all partitions of a table.
+pub(crate) fn named_relations(found: &[u32], catalog: &Catalog) -> Vec<u32> {
+    let all = BTreeSet::from_iter(found);
+    let is_named = |oid: &u32| {
+        let parent = catalog.table_by_oid(*oid).and_then(|table| table.parent.as_ref());
+        parent.is_none_or(|parent| !all.contains(&parent.oid))
+    };
+    found.iter().copied().filter(is_named).collect()
+}
+
+/// Whether `locks` contain a partition, and more than the `named` relations.
+pub(crate) fn has_scanned_partition(
+    locks: &[(TableId, TableLockMode)],
+    named: &[u32],
+    catalog: &Catalog,
+) -> bool {
+    let mut tables = locks.iter().filter_map(|(id, _)| catalog.table_of_rows(*id));
+    named.len() < locks.len() && tables.any(|table| table.parent.is_some())
 }
 
 /// Returns the locks of the relations that a statement has named before its binding failed. A change names its target first.
@@ -148,17 +165,30 @@ fn raise(modes: &mut Modes, oid: u32, mode: TableLockMode) {
     *known = mode.max(*known);
 }
 
-/// Adds the table of a scan and the partitions that it reads. A scan that locks or changes rows passes its mode on to them.
-fn add_scanned(scan: &TableScan, mut mode: TableLockMode, catalog: &Catalog, modes: &mut Modes) {
-    raise(modes, scan.table.oid, mode);
-    if scan.row_ids {
-        mode = modes[&scan.table.oid];
-    }
-    match &scan.partitions {
-        Some(partitions) => {
-            partitions.scans.iter().for_each(|part| add_scanned(part, mode, catalog, modes))
+/// A plan with the values of its parameters.
+struct PlannedRun<'a> {
+    plan: &'a Plan,
+    values: &'a [Datum],
+    catalog: &'a Catalog,
+}
+
+impl PlannedRun<'_> {
+    /// Adds the table of a scan and the partitions that it reads. A scan that locks or changes rows passes its mode on to them.
+    fn add_scanned(&self, scan: &TableScan, mut mode: TableLockMode, modes: &mut Modes) {
+        raise(modes, scan.table.oid, mode);
+        if scan.row_ids {
+            mode = modes[&scan.table.oid];
         }
-        None => catalog.partition_tree(&scan.table).for_each(|part| raise(modes, part.oid, mode)),
+        let Some(partitions) = &scan.partitions else {
+            let parts = self.catalog.partition_tree(&scan.table);
+            return parts.for_each(|part| raise(modes, part.oid, mode));
+        };
+        let selected = scan.partitions_for(self.values, &self.plan.parameters);
+        for part in &partitions.scans {
+            if selected.as_ref().is_none_or(|all| all.contains(&part.table.oid)) {
+                self.add_scanned(part, mode, modes);
+            }
+        }
     }
 }
 

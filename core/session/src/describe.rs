@@ -159,8 +159,8 @@ impl Session {
         let open = self.open_transaction(autocommit).await?;
         // Only Execute needs the privileges. The caller plans again, and gets the other errors then.
         let Ok(planned) = self.plan_in(prepared, &open).await else { return Ok(true) };
-        let Ok(Some(table)) = self.use_tables(&planned, &open) else { return Ok(false) };
-        if let Err(error) = self.await_tables(table, &planned, &open).await {
+        let Ok(Some(table)) = self.use_tables(&planned, &[], &open) else { return Ok(false) };
+        if let Err(error) = self.await_tables(table, &planned, &[], &open).await {
             let prepared = Rc::clone(prepared);
             let parameters = Rc::from([]);
             let request = Request { prepared, parameters, formats: None, autocommit };

@@ -349,7 +349,7 @@ impl Session {
             }
         }
         let declared = || prepared.parameters.iter().cloned().map(Some).collect();
-        let facts = self.facts_for(Some(prepared), open.catalog().await?);
+        let facts = self.facts_for(Some(prepared), open.for_plans(open.catalog().await?));
         let hints = prepared.literals.clone().unwrap_or_else(declared);
         let plan = Rc::new(planned::plan_declared(statement, &hints, &prepared.rules, &facts)?);
         if !prepared.fits(&plan) {

@@ -36,40 +36,17 @@ impl Session {
                     continue;
                 }
             };
-            match self.use_tables(&planned, open)? {
-                None if planned.plan.needs_values => {
-                    let Some(statement) = &prepared.statement else { return Ok(planned) };
-                    return Box::pin(self.plan_once(statement, Some(prepared), values, open)).await;
-                }
+            if planned.plan.needs_values
+                && let Some(statement) = &prepared.statement
+            {
+                return Box::pin(self.plan_once(statement, Some(prepared), values, open)).await;
+            }
+            match self.use_tables(&planned, values, open)? {
                 None => return Ok(planned),
-                Some(table) => {
-                    match Box::pin(self.plan_beside(table, prepared, values, open)).await? {
-                        Some(pruned) => return Ok(pruned),
-                        None => self.await_tables(table, &planned, open).await?,
-                    }
-                }
+                Some(table) => self.await_tables(table, &planned, values, open).await?,
             }
         }
         Err(changed_too_often())
-    }
-
-    /// Returns a plan for these values that needs no wait. A general plan names all partitions of a table, also a `closed` one.
-    async fn plan_beside(
-        &self,
-        closed: TableId,
-        prepared: &Prepared,
-        values: &[Datum],
-        open: &Rc<OpenTransaction>,
-    ) -> Result<Option<Rc<Planned>>, SqlError> {
-        let catalog = open.catalog().await?;
-        let is_partition =
-            catalog.table_of_rows(closed).is_some_and(|table| table.parent.is_some());
-        let statement = prepared.statement.as_ref().filter(|_| is_partition && !values.is_empty());
-        let Some(statement) = statement else { return Ok(None) };
-        let planned = self.plan_for_values(statement, Some(prepared), values, open).await?;
-        let is_free = planned.tables.iter().all(|(table, _)| *table != closed)
-            && self.use_tables(&planned, open)?.is_none();
-        Ok(is_free.then_some(planned))
     }
 
     async fn plan_for_values(
@@ -82,7 +59,8 @@ impl Session {
         let types = prepared.iter().flat_map(|prepared| &prepared.parameters);
         let hints: Vec<_> = types.cloned().map(Some).collect();
         let rules = prepared.map_or(&[][..], |prepared| &prepared.rules);
-        let facts = self.facts_for(prepared, open.catalog().await?).with_values(values);
+        let catalog = open.for_plans(open.catalog().await?);
+        let facts = self.facts_for(prepared, catalog).with_values(values);
         planned::plan_declared(statement, &hints, rules, &facts).map(Rc::new)
     }
 
@@ -112,9 +90,9 @@ impl Session {
                     continue;
                 }
             };
-            match self.use_tables(&planned, open)? {
+            match self.use_tables(&planned, values, open)? {
                 None => return Ok(planned),
-                Some(table) => self.await_tables(table, &planned, open).await?,
+                Some(table) => self.await_tables(table, &planned, values, open).await?,
             }
         }
         Err(changed_too_often())
@@ -124,13 +102,14 @@ impl Session {
     pub(crate) fn use_tables(
         &self,
         planned: &Planned,
+        values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<Option<TableId>, SqlError> {
         if !planned.tables.is_empty() && !planned.needs.is_authorized(self.role().oid) {
             self.context(open, &Rc::from([]))
                 .authorize_plan(&planned.needs, planned.catalog_version)?;
         }
-        Ok(open.use_tables(&planned.tables, planned.is_brief))
+        Ok(open.use_tables(&planned.tables_for(values, open), planned.is_brief))
     }
 
     /// Waits for the end of the schema changes of a plan's tables, and reads the new catalog.
@@ -138,9 +117,11 @@ impl Session {
         &self,
         first: TableId,
         planned: &Planned,
+        values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<(), SqlError> {
-        let work = open.await_tables(first, &planned.tables, self.lock_wait(), &self.services);
+        let tables = planned.tables_for(values, open);
+        let work = open.await_tables(first, &tables, self.lock_wait(), &self.services);
         Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 

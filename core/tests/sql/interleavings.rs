@@ -1,5 +1,5 @@
 //! How transactions meet. `keys.txt` has cases with unique keys and exclusion constraints, `rows.txt` cases with row locks,
-//! and `definitions.txt` cases with schema changes.
+//! `definitions.txt` cases with schema changes, and `partitions.txt` cases with ATTACH PARTITION.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use shardforge_core::node::CoreConfig;
 use shardforge_core::sql::protocol::ClientRequest;
 
-use crate::harness::{World, new_replies};
+use crate::harness::{Client, World, new_replies};
 
 #[test]
 fn inserts_wait_as_in_postgresql() {
@@ -22,6 +22,41 @@ fn rows_are_locked_as_in_postgresql() {
 #[test]
 fn schema_changes_meet_statements_as_in_postgresql() {
     run_all(include_str!("definitions.txt"));
+}
+
+#[test]
+fn attached_partitions_meet_statements_as_in_postgresql() {
+    run_all(include_str!("partitions.txt"));
+}
+
+#[test]
+fn copy_locks_only_the_partitions_that_its_rows_reach() {
+    let mut world = World::with(CoreConfig::default());
+    let loader = world.client_with(&[]);
+    let changer = world.client_with(&[]);
+    let setup = "create table t (id int primary key) partition by list (id);
+        create table one partition of t for values in (1); create table two partition of t for values in (2)";
+    world.query(&changer, setup);
+    let mut answer = |client: &Client, requests: Vec<ClientRequest>| {
+        requests.into_iter().for_each(|request| client.send(request));
+        world.advance(Duration::from_millis(200));
+        new_replies(&mut world, client)
+    };
+    let query = |sql: &str| vec![ClientRequest::Query(sql.into())];
+    let rows =
+        |text: &'static str| vec![ClientRequest::CopyData(text.into()), ClientRequest::CopyDone];
+
+    answer(&loader, query("begin isolation level read committed; copy t from stdin"));
+    assert!(answer(&loader, rows("1\n")).contains("COPY 1"));
+    assert!(answer(&changer, query("begin; truncate two")).contains("TRUNCATE TABLE"));
+    answer(&loader, query("copy t from stdin"));
+    assert_eq!(answer(&loader, rows("2\n")), "");
+    assert!(answer(&changer, query("commit")).contains("COMMIT"));
+    assert!(answer(&loader, Vec::new()).contains("COPY 1"));
+    assert_eq!(answer(&changer, query("truncate one")), "");
+    assert!(answer(&loader, query("commit")).contains("COMMIT"));
+    assert!(answer(&changer, Vec::new()).contains("TRUNCATE TABLE"));
+    assert_eq!(answer(&loader, query("table t")), "2\nSELECT 1\n");
 }
 
 fn run_all(cases: &str) {

@@ -261,7 +261,7 @@ pub(crate) async fn see_dependents(context: &ExecContext) -> Result<(), SqlError
 }
 
 /// Returns the table with this name and records that the transaction uses it until it ends. Waits while a schema
-/// change has closed the table. The role needs one of `rights` for a part of the table.
+/// change has closed the table. The role needs one of `rights` for a part of the table. Its partitions are not locked.
 pub async fn used_table(
     context: &ExecContext,
     name: &ObjectName,
@@ -275,10 +275,10 @@ pub async fn used_table(
         context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
         context.check_session(catalog, table.oid).map(|_| Some(table))
     };
-    used(context, what, wait, usize::MAX, find).await?.ok_or_else(|| names::undefined(name))
+    used(context, what, wait, 1, find).await?.ok_or_else(|| names::undefined(name))
 }
 
-/// As [`used_table`], for a table that the caller may read. Returns `None` if it was dropped meanwhile.
+/// As [`used_table`], for a table that the caller may read, and for its partitions. Returns `None` if it was dropped meanwhile.
 pub async fn used_oid(
     context: &ExecContext,
     oid: u32,

@@ -41,7 +41,7 @@ pub(crate) async fn selected(
     for value in keys.exprs_mut() {
         *value = Expr::constant(run.value(value).await?);
     }
-    let oids = table.routing().and_then(|partitioning| partitioning.select(&keys));
+    let oids = table.scan_routing().and_then(|partitioning| partitioning.select(&keys));
     Ok(planned
         .scans
         .iter()
@@ -60,7 +60,7 @@ impl PartitionScanners {
         let mut scanners = Box::<Self>::default();
         let Some(planned) = &scan.partitions else {
             let catalog = run.context.catalog()?;
-            for part in table.part_oids().filter_map(|oid| catalog.table_by_oid(oid)) {
+            for part in table.scanned_oids().filter_map(|oid| catalog.table_by_oid(oid)) {
                 let converted = scan.for_part(table, part);
                 scanners.add_unplanned(
                     Scanner::new(

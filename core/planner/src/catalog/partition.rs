@@ -43,6 +43,9 @@ pub struct Partitioning {
     /// The former partition between the two transactions of DETACH CONCURRENTLY. It has no rows of the table, but keeps its bound.
     #[serde(default, skip_serializing_if = "is_default")]
     pub detaching: Option<TablePartition>,
+    /// The partitions from before a statement has waited for ATTACH PARTITION. Its scans read these. Not stored.
+    #[serde(skip)]
+    pub before_wait: Option<Box<Self>>,
 }
 
 /// One partition in the descriptor of its table.
@@ -123,6 +126,7 @@ impl Partitioning {
             byte_keys: Vec::new(),
             parts: Vec::new(),
             detaching: None,
+            before_wait: None,
         }
     }
 
@@ -251,6 +255,25 @@ impl TableDescriptor {
     #[inline]
     pub fn routing(&self) -> Option<&Partitioning> {
         self.partitioning.as_deref()
+    }
+
+    /// As [`Self::routing`], with the partitions that a scan reads.
+    #[inline]
+    pub fn scan_routing(&self) -> Option<&Partitioning> {
+        self.routing().map(|routing| routing.before_wait.as_deref().unwrap_or(routing))
+    }
+
+    /// As [`Self::part_oids`], for a scan.
+    pub fn scanned_oids(&self) -> impl Iterator<Item = u32> {
+        let parts = self.scan_routing().into_iter().flat_map(|partitioning| &partitioning.parts);
+        parts.map(|part| part.oid).chain(self.members.iter().copied())
+    }
+
+    /// Whether the table has all partitions of an earlier descriptor with the same bounds, and further ones.
+    pub fn has_gained_partitions(&self, earlier: &Self) -> bool {
+        let mut remaining = self.partitions().iter();
+        earlier.partitions().len() < remaining.len()
+            && earlier.partitions().iter().all(|old| remaining.any(|new| new == old))
     }
 
     /// The partitions of a table.

@@ -3,10 +3,15 @@
 //! A prepared statement has one generic plan. If a scan of a large table may need another path for some values, the plan
 //! has `needs_values`, and each run plans again with constants. The executor still gets the parameters.
 
+use std::collections::BTreeSet;
+
 use super::conjuncts;
+use super::lower::fold;
 use crate::bind::{BoundChange, BoundRoot, BoundStatement, SLOT_BASE};
+use crate::plan::TableScan;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
 
 /// Whether an expression reads a parameter of the client.
 pub(super) fn reads_client(expr: &Expr) -> bool {
@@ -15,17 +20,7 @@ pub(super) fn reads_client(expr: &Expr) -> bool {
 
 /// Replaces the parameters in all queries and conditions of a statement by their values.
 pub(super) fn substitute(bound: &mut BoundStatement, values: &[Datum]) {
-    let replace = |mut open: Vec<&mut Expr>| {
-        while let Some(part) = open.pop() {
-            if let Expr::Param(at) = part
-                && let Some((value, ty)) = values.get(*at).zip(bound.parameters.get(*at))
-            {
-                *part = Expr::Const(value.clone(), ty.clone());
-            } else {
-                open.extend(part.children_mut());
-            }
-        }
-    };
+    let replace = |exprs: Vec<&mut Expr>| set_values(exprs, values, &bound.parameters);
     let mut plans: Vec<_> = bound.ctes.iter_mut().collect();
     for root in bound.changes.iter_mut().map(|(_, root)| root).chain([&mut bound.root]) {
         match root {
@@ -43,5 +38,28 @@ pub(super) fn substitute(bound: &mut BoundStatement, values: &[Datum]) {
     while let Some(plan) = plans.pop() {
         replace(plan.exprs_mut());
         plans.extend(plan.inputs_mut());
+    }
+}
+
+/// Replaces the parameters in expressions by constants with these values and types.
+fn set_values(mut open: Vec<&mut Expr>, values: &[Datum], types: &[DataType]) {
+    while let Some(part) = open.pop() {
+        if let Expr::Param(at) = part
+            && let Some((value, ty)) = values.get(*at).zip(types.get(*at))
+        {
+            *part = Expr::Const(value.clone(), ty.clone());
+        } else {
+            open.extend(part.children_mut());
+        }
+    }
+}
+
+impl TableScan {
+    /// Returns the OIDs of the partitions that the scan can read with these parameters. Returns `None` if they exclude none.
+    pub fn partitions_for(&self, values: &[Datum], types: &[DataType]) -> Option<BTreeSet<u32>> {
+        let mut keys = self.partitions.as_ref().filter(|_| !values.is_empty())?.keys.clone();
+        set_values(keys.exprs_mut(), values, types);
+        keys.exprs_mut().into_iter().for_each(|key| *key = fold(key.clone()));
+        self.table.scan_routing()?.select(&keys)
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn scan(
     lowering: Lowering<'_>,
 ) -> TableScan {
     // Select the partitions that the conditions on the partition key allow.
-    let routing = table.routing();
+    let routing = table.scan_routing();
     let mut keys = routing.map_or(Access::Full, |routing| {
         access::partition_key_access(table, &routing.key, &conjuncts, lowering)
     });
@@ -42,7 +42,7 @@ pub(super) fn scan(
 
     // Plan a scan of each selected partition.
     let parts =
-        table.part_oids().filter(|oid| selected.as_ref().is_none_or(|all| all.contains(oid)));
+        table.scanned_oids().filter(|oid| selected.as_ref().is_none_or(|all| all.contains(oid)));
     let plan =
         |part| part_scan(table, part, &conjuncts, &needed, Lowering { planning, ..lowering });
     let (mut scans, are_sorted): (Vec<_>, Vec<_>) =

@@ -365,8 +365,8 @@ impl CallFrame {
                 if !planned.tables.is_empty() {
                     context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }
-                if let Some(table) = open.use_tables(&planned.tables, false) {
-                    let tables = &planned.tables;
+                let tables = &planned.tables_for(&values, open);
+                if let Some(table) = open.use_tables(tables, false) {
                     let wait = context.facts.wait;
                     Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;
                     continue;

@@ -60,6 +60,8 @@ pub struct OpenTransaction {
     autocommit: bool,
     /// Tables whose shards have refused the statement before. It must wait for the end of their schema changes.
     refused: RefCell<Vec<TableId>>,
+    /// The tables above the partitions for which a statement has waited, with their descriptors from before the wait.
+    above_awaited: RefCell<Vec<Rc<TableDescriptor>>>,
     catalog: RefCell<Option<Rc<Catalog>>>,
     /// The catalog before the last change. Its unchanged parts are used again.
     outdated: RefCell<Option<Rc<Catalog>>>,
@@ -139,6 +141,7 @@ impl OpenTransaction {
             reads_past: Cell::new(false),
             autocommit,
             refused: RefCell::new(refused),
+            above_awaited: RefCell::default(),
             catalog: RefCell::default(),
             outdated: RefCell::default(),
             catalog_is_own: Cell::new(false),

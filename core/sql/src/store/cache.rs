@@ -136,10 +136,19 @@ impl TableDefinitions for CatalogCache {
                 Some(catalog) => catalog,
                 None => self.of(before).await?,
             };
-            let has_other_partitions = |old: &Rc<TableDescriptor>| {
-                after.table_of_rows(old.id).is_some_and(|new| old.partitions() != new.partitions())
+            // The keys of a new partition have belonged to the default one. Each search for them has used that.
+            let has_unused_default = |old: &TableDescriptor| {
+                let default = old.routing().and_then(|routing| routing.default_part());
+                let default = default.and_then(|oid| before.table_by_oid(oid));
+                default.is_some_and(|part| !tables.contains(&part.id) && !locked.contains(&part.id))
             };
-            if locked.iter().filter_map(|id| before.table_of_rows(*id)).any(has_other_partitions) {
+            let may_miss_rows = |old: &Rc<TableDescriptor>| {
+                after.table_of_rows(old.id).is_some_and(|new| {
+                    old.partitions() != new.partitions()
+                        && !(new.has_gained_partitions(old) && has_unused_default(old))
+                })
+            };
+            if locked.iter().filter_map(|id| before.table_of_rows(*id)).any(may_miss_rows) {
                 return Ok(false);
             }
             Ok(tables.iter().filter_map(|id| before.table_of_rows(*id)).all(|old| {

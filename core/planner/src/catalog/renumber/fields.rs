@@ -81,7 +81,7 @@ fields! {
     TriggerDescriptor: define(oid) follow(condition, function, clauses),
         keep(name, kind, columns, uses, arguments, enabled);
     TriggerClauses: follow(referenced), keep(tables, is_constraint, deferred, mode);
-    Partitioning: follow(key, parts, detaching), keep(strategy, byte_keys);
+    Partitioning: follow(key, parts, detaching), keep(strategy, byte_keys, before_wait);
     TablePartition: follow(oid), keep(bound);
     ParentTable: follow(oid, copies), keep(is_reordered);
     Inheritance: follow(parents, checks), keep(columns);

@@ -67,6 +67,20 @@ impl Catalog {
         }
     }
 
+    /// Returns a catalog for plans whose scans read the partitions of the `earlier` descriptors, if their tables have only gained others.
+    pub fn with_earlier_partitions(&self, earlier: &[Rc<TableDescriptor>]) -> Self {
+        let mut altered = self.altered.as_deref().cloned().unwrap_or_default();
+        for old in earlier {
+            let new = self.table_by_oid(old.oid).filter(|new| new.has_gained_partitions(old));
+            let Some(mut table) = new.map(|new| TableDescriptor::clone(new)) else { continue };
+            if let Some(routing) = &mut table.partitioning {
+                routing.before_wait = old.routing().cloned().map(Box::new);
+            }
+            altered.insert(old.oid, Relation::Table(Rc::new(table)));
+        }
+        Self { compiled: Default::default(), altered: Some(Rc::new(altered)), ..self.clone() }
+    }
+
     /// Returns a catalog with the definitions of [`Self::present`], for statements that read the rows of this one's snapshot.
     /// With `keeps_storage`, a table that has other storage keeps its old descriptor, unless it shares changed columns with relatives.
     /// That does not apply to storage that the reading transaction has created, which `is_own` selects.

@@ -108,6 +108,7 @@ impl OpenTransaction {
     ) -> Result<(), SqlError> {
         let Some(state) = self.savepoints.borrow().get(savepoint).cloned() else { return Ok(()) };
         self.savepoints.borrow_mut().truncate(savepoint + 1);
+        self.above_awaited.borrow_mut().clear();
         self.txn.undo_writes(savepoint).await?;
         let has_own_catalog = self.catalog_is_own.replace(state.catalog_is_own);
         if has_own_catalog {

@@ -63,10 +63,34 @@ impl OpenTransaction {
             false => !self.txn.use_table(*table, *what),
         };
         // A closed timestamp precedes the schema change, and the wait would need a majority.
-        tables
-            .iter()
-            .find(|table_use| is_closed(table_use) && !self.txn.is_stale())
-            .map(|(table, _)| *table)
+        let closed = tables.iter().find(|table_use| is_closed(table_use) && !self.txn.is_stale());
+        if closed.is_none() {
+            self.above_awaited.borrow_mut().clear();
+        }
+        closed.map(|(table, _)| *table)
+    }
+
+    /// Returns the catalog with which a statement is planned. After a wait for a partition at REPEATABLE READ, scans read the partitions
+    /// from before that wait, as in PostgreSQL. They so find a row of the snapshot that has left the default partition for a new one.
+    #[inline]
+    pub fn for_plans(&self, catalog: Rc<Catalog>) -> Rc<Catalog> {
+        match &self.above_awaited.borrow()[..] {
+            [] => catalog,
+            earlier => Rc::new(catalog.with_earlier_partitions(earlier)),
+        }
+    }
+
+    /// Records the tables above an `awaited` partition that a statement has locked before it. [`Self::for_plans`] reads them.
+    fn note_above(&self, awaited: TableId, tables: &[(TableId, TableLockMode)]) {
+        let Some(catalog) = self.held_catalog() else { return };
+        let Some(part) = catalog.table_of_rows(awaited) else { return };
+        let locked = || tables.iter().map(|(id, _)| *id).take_while(|id| *id != awaited);
+        let mut known = self.above_awaited.borrow_mut();
+        for table in catalog.ancestors(part).filter_map(|child| catalog.parent_of(child)) {
+            if locked().any(|id| id == table.id) && known.iter().all(|old| old.oid != table.oid) {
+                known.push(Rc::clone(table));
+            }
+        }
     }
 
     /// Whether the statement must wait for tables whose shards have refused an earlier attempt.
@@ -92,9 +116,11 @@ impl OpenTransaction {
         let has_snapshot = self.keeps_snapshot();
         let mode = tables.iter().find(|(table, _)| *table == first);
         let mode = mode.map_or(TableLockMode::RowExclusive, |(_, mode)| *mode);
-        match has_snapshot {
-            true => self.txn.take_table_lock(first, mode, wait).await?,
-            false => self.txn.await_table(first, mode, wait).await?,
+        if has_snapshot {
+            self.note_above(first, tables);
+            self.txn.take_table_lock(first, mode, wait).await?;
+        } else {
+            self.txn.await_table(first, mode, wait).await?;
         }
         // Open the other tables whose schema changes have ended. The new plan may not need those that are still locked.
         for &(table, mode) in tables {

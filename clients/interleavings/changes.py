@@ -44,6 +44,17 @@ def draw_truncate(draw):
     return f"truncate {name}{draw.optional(0.7, ' cascade')}"
 
 
+def draw_attach(draw):
+    """Returns ATTACH PARTITION, usually after a statement that moves the rows for it."""
+    table = draw.rng.choice([table for table in draw.schema.tables if table.spare])
+    low, high = draw.rng.choice(((2, 4), (2, 4), (6, 8)))
+    delete = f"delete from {table.name}_b where id >= {low} and id < {high} returning *"
+    move = f"with moved as ({delete}) insert into {table.spare} select * from moved"
+    bound = f"for values from ({low}) to ({high})"
+    attach = f"alter table {table.name} attach partition {table.spare} {bound}"
+    return [move, attach] if chance(draw.rng, 0.8) else [attach]
+
+
 def draw_online_build(draw):
     table = draw.table()
     name = draw.rng.choice(list(table.partitions) or [table.name])

@@ -4,6 +4,7 @@ import random
 
 from cases import SESSIONS, Case, Step
 from changes import (
+    draw_attach,
     draw_object_read,
     draw_online_build,
     draw_schema_change,
@@ -22,6 +23,8 @@ def draw_case(seed):
     draw = Statements(rng, schema)
     # A case uses only a few forms, so that rare combinations occur (swarm testing).
     forms = rng.choices(list(FORMS), list(FORMS.values()), k=rng.choice((2, 3, 4, 6)))
+    if any(table.spare for table in schema.tables) and chance(rng, 0.7):
+        forms.append(draw_attach)
     repeatable_share = rng.choice((0, 0, 0, 0.5, 1))
     scripts = {}
     for name in SESSIONS[: rng.choice((2, 2, 3))]:

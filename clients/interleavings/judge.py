@@ -85,10 +85,16 @@ def avoided_deadlock(mismatch, postgres):
     ShardForge takes the strongest lock of a table at once, and checks a batch of rows together.
     So a statement can wait with fewer locks. Its client cannot tell that from a slow network.
     """
+    wanted, found = mismatch.expected[-1].outcomes, mismatch.actual.outcomes
+    return has_deadlock(wanted) and not has_deadlock(found) and fits_later_start(mismatch, postgres)
+
+
+def fits_later_start(mismatch, postgres):
+    """Returns whether PostgreSQL has the tested outcome if a waiting statement begins later."""
+    if postgres is None:
+        return False
     *earlier, last = mismatch.expected
     found = mismatch.actual.outcomes
-    if postgres is None or not has_deadlock(last.outcomes) or has_deadlock(found):
-        return False
     steps = [event.step for event in earlier]
     for session in sorted(name for name in found if name != last.step.session):
         at = max(at for at, step in enumerate(steps) if step.session == session)
@@ -345,6 +351,19 @@ def detach_of_partition(mismatch, postgres):
     return outcome_with(mismatch, postgres, by_range) not in (None, "waits")
 
 
+def attached_during_wait(mismatch, postgres):
+    """A statement at READ COMMITTED has waited for ATTACH PARTITION, and uses the new partition.
+
+    PostgreSQL reads the former partitions with a new snapshot, and so misses the moved rows.
+    It must have the tested outcome if the statement begins after the wait.
+    """
+    steps = [event.step for event in mismatch.expected if event.step.session == mismatch.session()]
+    bounds = [step.sql for step in steps if re.fullmatch("begin.*|commit|rollback", step.sql)]
+    is_repeatable = bool(bounds) and "repeatable read" in bounds[-1]
+    has_attach = any("attach partition" in code for code in mismatch.code())
+    return has_attach and not is_repeatable and fits_later_start(mismatch, postgres)
+
+
 def reference_beyond_snapshot(mismatch, postgres):
     """At REPEATABLE READ, PostgreSQL checks a reference to a partitioned table beyond the snapshot.
 
@@ -423,6 +442,7 @@ RULES = (
     early_reference,
     second_index_build,
     detach_of_partition,
+    attached_during_wait,
     reference_beyond_snapshot,
     needless_refusal,
     defect_of_postgresql,

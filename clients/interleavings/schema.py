@@ -10,6 +10,12 @@ from dataclasses import dataclass, field
 KEYS = (1, 2, 3, 4, 5, 6)
 ACTIONS = ("no action", "restrict", "cascade", "cascade", "set null", "set default")
 DEFERRAL = ("", "", "", " deferrable", " deferrable initially deferred")
+# The strategies and bounds of a partitioned table, with their weights.
+PARTITIONINGS = {
+    ("range", "for values from (minvalue) to (3)", "for values from (3) to (maxvalue)"): 5,
+    ("range", "for values from (minvalue) to (2)", "default"): 3,
+    ("hash", *(f"for values with (modulus 2, remainder {number})" for number in (0, 1))): 3,
+}
 
 
 @dataclass
@@ -20,6 +26,8 @@ class Table:
     has_span: bool
     # The bounds of each partition, by its name.
     partitions: dict[str, str] = field(default_factory=dict)
+    # An empty table that can be attached beside the default partition.
+    spare: str | None = None
     is_u_unique: bool = False
     view: str | None = None
 
@@ -64,16 +72,15 @@ def add_table(rng, schema, name):
     span = ", span int4range" if table.has_span else ""
     sql = f"create table {name} (id int{key}, u int, ref int, v int{span})"
     if not table.has_span and chance(rng, 0.15):
-        if chance(rng, 0.7):
-            sql += " partition by range (id)"
-            bounds = ("from (minvalue) to (3)", "from (3) to (maxvalue)")
-        else:
-            sql += " partition by hash (id)"
-            bounds = ("with (modulus 2, remainder 0)", "with (modulus 2, remainder 1)")
+        strategy, *bounds = rng.choices(list(PARTITIONINGS), list(PARTITIONINGS.values()))[0]
+        sql += f" partition by {strategy} (id)"
         table.partitions = {f"{name}_a": bounds[0], f"{name}_b": bounds[1]}
+        table.spare = f"{name}_c" if "default" in bounds else None
     schema.setup.append(sql)
     for partition, bound in table.partitions.items():
-        schema.setup.append(f"create table {partition} partition of {name} for values {bound}")
+        schema.setup.append(f"create table {partition} partition of {name} {bound}")
+    if table.spare:
+        schema.setup.append(f"create table {table.spare} (like {name} including all)")
     schema.tables.append(table)
 
 

@@ -109,7 +109,10 @@ class Statements:
             sums = [f"(select sum(id * 100 + v) from {name})" for name in names]
             return f"select {', '.join(sums)}"
         where = self.optional(0.4, f" where {self.condition()}")
-        return f"select * from {self.relation(self.table())}{where}"
+        table = self.table()
+        if table.partitions and chance(self.rng, 0.4):
+            return f"select tableoid::regclass, * from {table.name}{where}"
+        return f"select * from {self.relation(table)}{where}"
 
     def catalog_query(self):
         """Returns a query for one number that schema changes affect."""
@@ -133,6 +136,9 @@ class Statements:
             )
         if chance(self.rng, 0.25):
             where = self.search(table)
+            if table.partitions and chance(self.rng, 0.4):
+                query = f"select tableoid::regclass, id, v from {table.name} where {where}"
+                return query + self.row_lock()
             return f"select id, v from {self.relation(table)} where {where}{self.row_lock()}"
         query = self.ordered_query(table, "note(id), v" if chance(self.rng, 0.15) else "id, v")
         return query + self.optional(0.3, f" limit {self.rng.choice((1, 2))}") + self.row_lock()

@@ -13,20 +13,30 @@ use shardforge_value::types::datetime::Zone;
 use shardforge_value::types::interval::Interval;
 
 pub(crate) fn cursors(source: &Source<'_>) -> impl Iterator<Item = Row> {
-    let cursors =
-        source.context.facts.client_objects().map(|objects| objects.cursors()).unwrap_or_default();
-    let line = move |cursor: std::rc::Rc<shardforge_sql::context::objects::CursorLine>| {
+    let objects = source.context.facts.client_objects();
+    let cursors = objects.map(|objects| objects.cursors()).unwrap_or_default();
+    let portals = objects.map(|objects| objects.portals()).unwrap_or_default();
+    let line = move |name: &str, statement: &str, created: Wall| {
         source
             .line()
-            .text("name", &cursor.name)
-            .text("statement", &cursor.statement)
+            .text("name", name)
+            .text("statement", statement)
+            .set("creation_time", Datum::Timestamptz(moment_micros(created)))
+    };
+    let cursors = cursors.into_iter().map(move |cursor| {
+        line(&cursor.name, &cursor.statement, cursor.created)
             .bool("is_holdable", cursor.is_holdable)
             .bool("is_binary", cursor.is_binary)
             .bool("is_scrollable", cursor.is_scrollable)
-            .set("creation_time", Datum::Timestamptz(moment_micros(cursor.created)))
             .done()
-    };
-    cursors.into_iter().map(line)
+    });
+    cursors.chain(portals.into_iter().map(move |portal| {
+        line(&portal.name, &portal.statement, portal.created)
+            .bool("is_holdable", false)
+            .bool("is_binary", false)
+            .bool("is_scrollable", false)
+            .done()
+    }))
 }
 
 pub(crate) fn prepared_statements(source: &Source<'_>) -> impl Iterator<Item = Row> {

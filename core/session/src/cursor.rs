@@ -90,6 +90,7 @@ impl Session {
             depth: self.transactions.savepoints.len(),
             sent_rows: 0,
             memory: None,
+            line: None,
         };
         self.portals.insert(name.clone(), portal);
         self.account_portal(name)?;
@@ -130,6 +131,7 @@ impl Session {
         let Some(portal) = self.portals.get_mut(name).filter(is_open) else { return Ok(()) };
         let prepared = Rc::clone(&portal.prepared);
         let parameters = Rc::clone(&portal.parameters);
+        let created = portal.line.take().map(|line| line.created);
         let source = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Running(source) => *source,
             _ => self.start_portal(&prepared, &parameters).await?, // it is fresh
@@ -144,7 +146,7 @@ impl Session {
             is_scrollable: false,
             portal: Default::default(),
             is_closed: Default::default(),
-            created: self.services.clock.now().wall,
+            created: created.unwrap_or_else(|| self.services.clock.now().wall),
         });
         let cursor = Declared::new(source, Scroll::No, KeptMemory::new(&self.objects), line);
         if let Some(portal) = self.portals.get_mut(name) {

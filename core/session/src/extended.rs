@@ -21,6 +21,7 @@ use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::standard_domains::is_standard_domain;
 use shardforge_sql::context::authority::usable_path;
+use shardforge_sql::context::objects::PortalLine;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::InputSize;
@@ -402,6 +403,13 @@ impl Session {
 
         // Create the portal. It does not run before Execute.
         let depth = self.transactions.savepoints.len();
+        let line = (!portal.is_empty()).then(|| {
+            self.objects.add_portal(PortalLine {
+                name: portal.clone(),
+                statement: Rc::clone(&prepared.text),
+                created: self.services.clock.now().wall,
+            })
+        });
         let fresh = Portal {
             prepared,
             parameters,
@@ -410,6 +418,7 @@ impl Session {
             depth,
             sent_rows: 0,
             memory: None,
+            line,
         };
         self.portals.insert(portal.clone(), fresh);
         self.account_portal(&portal)?;

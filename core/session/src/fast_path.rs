@@ -98,6 +98,7 @@ impl Session {
             depth: self.transactions.savepoints.len(),
             sent_rows: 0,
             memory: None,
+            line: None,
         };
         self.portals.insert(String::new(), portal);
     }

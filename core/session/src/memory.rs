@@ -182,7 +182,8 @@ impl Session {
             return Ok(());
         }
         let Some(portal) = self.portals.get_mut(name) else { return Ok(()) };
-        let bytes = name.len() + portal.size_bytes()?;
+        // Its line of `pg_cursors` has a copy of the name.
+        let bytes = 2 * name.len() + portal.size_bytes()?;
         let memory = portal.memory.get_or_insert_with(|| KeptMemory::new(&self.objects));
         memory.remove(memory.bytes());
         let added = memory.add(bytes);

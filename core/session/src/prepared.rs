@@ -13,7 +13,7 @@ use shardforge_execute::planned::Planned;
 use shardforge_parser::ast::{Runner, Statement};
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::plan::Field;
-use shardforge_sql::context::objects::{KeptMemory, PreparedLine};
+use shardforge_sql::context::objects::{KeptMemory, PortalLine, PreparedLine};
 use shardforge_sql::context::telemetry::StatementCounters;
 use shardforge_sql::context::wire::Formats;
 use shardforge_sql::protocol::FieldDescription;
@@ -137,6 +137,8 @@ pub(crate) struct Portal {
     pub(crate) sent_rows: u64,
     /// Its share of the session's memory, if it has a name.
     pub(crate) memory: Option<KeptMemory>,
+    /// Its line of `pg_cursors`, if it has a name. An SQL cursor has its own line.
+    pub(crate) line: Option<Rc<PortalLine>>,
 }
 
 /// The progress of a portal.

@@ -87,6 +87,19 @@ fn a_portal_lasts_as_long_as_its_transaction() {
 }
 
 #[test]
+fn pg_cursors_lists_a_named_portal_once_until_its_transaction_ends() {
+    let query = |sql: &str| vec![ClientRequest::Query(sql.to_owned())];
+    let list = query(
+        "select concat_ws(' ', name, statement, is_holdable, is_binary, is_scrollable) from pg_cursors",
+    );
+    let named = [bound("n", "select 71"), vec![ClientRequest::Sync]].concat();
+    let steps = [query("begin"), named, query("move n"), query("commit")];
+    let output = replies(&steps.map(|step| [step, list.clone()].concat()).concat());
+    assert_eq!(output.matches("n select 71 f f f\nSELECT 1\n").count(), 2, "{output}");
+    assert!(output.ends_with("COMMIT\nSELECT 0\n"), "{output}");
+}
+
+#[test]
 fn the_tag_of_a_portal_counts_the_rows_of_the_last_execute() {
     let insert = bound("", "insert into p values (3, 0), (4, 0), (5, 0) returning a");
     let parts = vec![execute("", 2), execute("", 2), execute("", 2), ClientRequest::Sync];

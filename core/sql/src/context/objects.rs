@@ -49,6 +49,14 @@ pub struct CursorLine {
     pub created: Wall,
 }
 
+/// A line of `pg_cursors` for a named portal of the protocol. The portal owns it.
+#[derive(Debug)]
+pub struct PortalLine {
+    pub name: String,
+    pub statement: Rc<str>,
+    pub created: Wall,
+}
+
 /// The access of routines to a cursor of the session.
 pub trait PortalCursor {
     fn fields(&self) -> &[Field];
@@ -92,6 +100,7 @@ pub struct SessionObjects {
     pub slots: RefCell<BTreeMap<String, Box<dyn Any>>>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
+    portals: RefCell<Vec<Weak<PortalLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.
     kept_bytes: Cell<usize>,
     role_share: RoleShare,
@@ -150,6 +159,14 @@ impl SessionObjects {
 
     pub fn add_cursor(&self, line: CursorLine) -> Rc<CursorLine> {
         add(&self.cursors, line)
+    }
+
+    pub fn add_portal(&self, line: PortalLine) -> Rc<PortalLine> {
+        add(&self.portals, line)
+    }
+
+    pub fn portals(&self) -> Vec<Rc<PortalLine>> {
+        lines(&self.portals)
     }
 
     pub fn prepared(&self) -> Vec<Rc<PreparedLine>> {

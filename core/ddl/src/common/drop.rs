@@ -411,7 +411,7 @@ async fn remove_locked_sequences(
     }
     rows::remove_all(txn, SystemTable::SequenceValues, &values, wait).await?;
     rows::remove_all(txn, SystemTable::RelationNames, &names, wait).await?;
-    all.iter().for_each(|locked| context.open.forget_sequence_at_end(locked.value.oid));
+    all.iter().for_each(|locked| context.open.dropped_sequence(locked.value.oid));
     Ok(())
 }
 

@@ -77,7 +77,8 @@ pub struct OpenTransaction {
     /// Tables whose shards refuse the locked descriptor, by oid. The number is the lowest accepted version.
     fenced: RefCell<BTreeMap<u32, (Locked<TableDescriptor>, u32)>>,
     bulk_keys: RefCell<BulkKeys>,
-    undo_numbers: RefCell<Vec<u32>>,
+    /// The OIDs of the sequences that this transaction has dropped.
+    dropped_sequences: RefCell<Vec<u32>>,
     /// The sequences whose reserved values are valid only if the changes of this transaction are committed.
     altered_sequences: RefCell<Vec<(u32, u32)>>,
     new_sequences: RefCell<BTreeSet<u32>>,
@@ -154,7 +155,7 @@ impl OpenTransaction {
             first_publications: OnceCell::new(),
             fenced: RefCell::default(),
             bulk_keys: RefCell::default(),
-            undo_numbers: RefCell::default(),
+            dropped_sequences: RefCell::default(),
             altered_sequences: RefCell::default(),
             new_sequences: RefCell::default(),
             restarted: RefCell::default(),
@@ -430,9 +431,9 @@ impl OpenTransaction {
         altered.truncate(kept);
     }
 
-    /// Drops the cached values of a sequence when the transaction ends.
-    pub fn forget_sequence_at_end(&self, oid: u32) {
-        self.undo_numbers.borrow_mut().push(oid);
+    /// Records that this transaction drops a sequence. Its commit frees the reserved values.
+    pub fn dropped_sequence(&self, oid: u32) {
+        self.dropped_sequences.borrow_mut().push(oid);
     }
 
     /// Returns the error for a duplicate key that a shard has reported.
@@ -485,8 +486,11 @@ impl OpenTransaction {
         };
 
         // Update the statistics after a commit, or clean up after a failure.
-        self.forget_numbers(services);
         if result.is_ok() {
+            self.dropped_sequences
+                .take()
+                .into_iter()
+                .for_each(|oid| services.common.numbers.forget(oid));
             for (table, counts) in self.changed_rows.borrow().iter() {
                 services.common.statistics.count(*table, *counts);
             }
@@ -507,7 +511,6 @@ impl OpenTransaction {
         self.routines.borrow_mut().close_cursors();
         self.drop_uncommitted_values(services, 0);
         self.roll_back().await;
-        self.forget_numbers(services);
     }
 
     async fn write_and_commit(&self, services: &Services) -> Result<(), TxnError> {
@@ -564,12 +567,6 @@ impl OpenTransaction {
             let source = &services.source;
             // Ignore a failure. The leaders of the shards publish the descriptors then.
             let _ = publish::publish(cache, source, locked.value.id, version).await;
-        }
-    }
-
-    fn forget_numbers(&self, services: &Services) {
-        for oid in self.undo_numbers.borrow_mut().drain(..) {
-            services.common.numbers.forget(oid);
         }
     }
 }

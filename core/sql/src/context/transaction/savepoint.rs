@@ -33,6 +33,8 @@ pub(super) struct SavedState {
     new_sequences: BTreeSet<u32>,
     /// The number of changes of sequences.
     altered_sequences: usize,
+    /// The number of dropped sequences.
+    dropped_sequences: usize,
     restarted: BTreeMap<u32, Restarted>,
     notifications: NotificationMark,
     constraint_modes: ConstraintModes,
@@ -64,6 +66,7 @@ impl OpenTransaction {
             fences: self.fences(),
             new_sequences: self.new_sequences.borrow().clone(),
             altered_sequences: self.altered_sequences.borrow().len(),
+            dropped_sequences: self.dropped_sequences.borrow().len(),
             restarted: self.restarted.borrow().clone(),
             notifications: self.notifications.borrow().mark(),
             routines: self.routines.borrow().savepoint(),
@@ -118,6 +121,7 @@ impl OpenTransaction {
         self.changed_catalog.set(state.changed_catalog);
         self.new_tables.borrow_mut().clone_from(&state.new_tables);
         self.new_sequences.borrow_mut().clone_from(&state.new_sequences);
+        self.dropped_sequences.borrow_mut().truncate(state.dropped_sequences);
         self.restore_restarted(&state.restarted);
         self.routines.borrow_mut().roll_back(&state.routines);
         self.notifications.borrow_mut().rewind(state.notifications);

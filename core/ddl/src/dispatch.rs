@@ -23,6 +23,7 @@ use shardforge_parser::ast::{
     Expr, GrantTarget, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem,
     Statement, Vacuum,
 };
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::datum::Datum;
@@ -121,6 +122,43 @@ async fn authorized(
     }
     context.note_definition(&before);
     authorize::authorize(statement, context, &before)?;
+    let committed = match context.open.has_changed_catalog() {
+        true => context.services.catalog.at(before.version()),
+        false => Some(Rc::clone(&before)),
+    };
+    let performed = Box::pin(with_references(statement, context, &before, work)).await;
+
+    // After a wait for a lock, a name may belong to an object of another role. The refusal then precedes each other error.
+    if before.version() != context.open.txn.catalog_version()
+        && !context.authority(&before).is_superuser()
+    {
+        Box::pin(authorize_again(statement, context, committed)).await?;
+    }
+    let tag = performed?;
+
+    // Give new objects their default privileges, and remove the privileges of dropped ones. A GRANT may have committed during a wait.
+    if !matches!(statement, Statement::Lock(_) | Statement::Vacuum(_) | Statement::Analyze(_)) {
+        if !before.security.access_controls.is_empty() {
+            grant::apply_defaults(context).await?;
+        }
+        policy::remove_unused(statement, &before, context).await?;
+    }
+    if let Statement::CreateSchema(create) = statement {
+        for element in &create.elements {
+            let inner = Rc::new(schema::context_of(create, element, context).await?);
+            Box::pin(authorized(element, &inner, Box::pin(perform(element, &inner)))).await?;
+        }
+    }
+    Ok(tag)
+}
+
+/// Runs the work of a statement, and then locks and fences what its definitions refer to. Returns the command tag.
+async fn with_references(
+    statement: &Statement,
+    context: &ExecContext,
+    before: &Catalog,
+    work: Pending<'_, String>,
+) -> Result<String, SqlError> {
     let performed = work.await;
     // An error about rows may be the result of writes that the transaction's locks should have excluded.
     if performed.as_ref().is_err_and(|error| matches!(error.state.0, [b'2', b'2' | b'3', ..])) {
@@ -131,28 +169,24 @@ async fn authorized(
         context.named_roles.borrow_mut().push(context.facts.user.oid); // the owner
     }
     Box::pin(foreign_key::fence_referring(context)).await?;
-    object_locks::named_objects(context, &before).await?;
-    if before.version() != context.open.txn.catalog_version()
-        && !context.authority(&before).is_superuser()
-    {
-        // After a wait for a lock, a name may belong to an object of another role.
-        let newest = context.services.catalog.refresh(&context.services.source).await?;
-        authorize::authorize(statement, context, &newest)
-            .map_err(|_| TxnError::Serialization("the privileges have changed"))?;
-    }
-    if !matches!(statement, Statement::Lock(_) | Statement::Vacuum(_) | Statement::Analyze(_))
-        && !before.security.access_controls.is_empty()
-    {
-        grant::apply_defaults(context).await?;
-        policy::remove_unused(statement, &before, context).await?;
-    }
-    if let Statement::CreateSchema(create) = statement {
-        for element in &create.elements {
-            let inner = Rc::new(schema::context_of(create, element, context).await?);
-            Box::pin(authorized(element, &inner, Box::pin(perform(element, &inner)))).await?;
-        }
-    }
+    object_locks::named_objects(context, before).await?;
     Ok(tag)
+}
+
+/// Fails with 42501 unless the newest committed catalog permits a statement. `earlier` is the committed one from its start.
+/// The error is 40001 unless that one permits it, because the permission may then come from the transaction's own changes.
+async fn authorize_again(
+    statement: &Statement,
+    context: &ExecContext,
+    earlier: Option<Rc<Catalog>>,
+) -> Result<(), SqlError> {
+    let newest = context.services.catalog.refresh(&context.services.source).await?;
+    let Err(refusal) = authorize::authorize(statement, context, &newest) else { return Ok(()) };
+    match earlier.is_some_and(|earlier| authorize::authorize(statement, context, &earlier).is_ok())
+    {
+        true => Err(refusal),
+        false => Err(TxnError::Serialization("the privileges have changed").into()),
+    }
 }
 
 async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {

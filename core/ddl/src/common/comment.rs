@@ -1,7 +1,7 @@
 //! COMMENT ON.
 
 use crate::common::comment_rows::{checks_of, set};
-use crate::common::{defined, names};
+use crate::common::{defined, names, object_locks};
 use crate::routine::trigger;
 use crate::security::{authorizer, policy};
 use crate::table::statistics;
@@ -93,33 +93,10 @@ pub(crate) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
         }
     }
     drop(catalog);
-    let (class, object, part) = locate_locked(&comment.target, context).await?;
+    let named = |catalog: &Catalog| Ok(vec![locate(&comment.target, catalog, context)?.1]);
+    object_locks::hold(context, TableLockMode::ShareUpdateExclusive, &named).await?;
+    let (class, object, part) = locate(&comment.target, &*context.open.catalog().await?, context)?;
     set(class, object, part, comment.text.clone().unwrap_or_default(), context).await
-}
-
-/// As [`locate`]. Locks a relation, and then looks its name up again.
-async fn locate_locked(
-    target: &CommentTarget,
-    context: &ExecContext,
-) -> Result<(u32, u32, u32), SqlError> {
-    let open = &context.open;
-    let mode = TableLockMode::ShareUpdateExclusive;
-    for _ in 0..super::lock::BINDS_MAX {
-        let catalog = open.catalog().await?;
-        let place = locate(target, &catalog, context)?;
-        let ids = catalog.relation_by_oid(place.1).into_iter().flat_map(Relation::lock_ids);
-        let needs_lock = |id: &_| !open.is_new(*id) && !open.txn.table_modes(*id).contains(mode);
-        let unlocked = Vec::from_iter(ids.filter(needs_lock));
-        if unlocked.is_empty() {
-            return Ok(place);
-        }
-        drop(catalog);
-        for id in unlocked {
-            open.txn.take_table_lock(id, mode, context.facts.wait).await?;
-        }
-        super::lock::see_dependents(context).await?;
-    }
-    Err(crate::common::lock::changed_too_often())
 }
 
 /// Returns the system table and the number of an object.

@@ -1,4 +1,4 @@
-//! Keeps the objects that a new definition refers to until its transaction ends.
+//! Keeps the objects that a new definition, a privilege or a comment refers to until its transaction ends.
 //!
 //! Each OID has a lock. A definition that names an object excludes only its DROP. One that reads a table also excludes
 //! the changes that close the table. The commit fails if the locks were lost and the catalog has changed
@@ -7,15 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::common::lock::{LOOKUP_ROWS, see_dependents, used};
+use crate::common::lock::{BINDS_MAX, LOOKUP_ROWS, changed_too_often, see_dependents, used};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::TableId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::address::ObjectAddress;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
+use shardforge_planner::catalog::system_table::{Descriptor, SystemTable, schema_key};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
 
@@ -89,6 +90,74 @@ pub(crate) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
         see_dependents(context).await?;
     }
     Ok(())
+}
+
+/// Keeps other transactions from dropping the objects whose OIDs `find` returns, and locks the relations among them in a mode.
+/// `find` is called again after the locks, so that it looks its names up in the newest catalog.
+pub(crate) async fn hold(
+    context: &ExecContext,
+    mode: TableLockMode,
+    find: &dyn Fn(&Catalog) -> Result<Vec<u32>, SqlError>,
+) -> Result<(), SqlError> {
+    let open = &context.open;
+    let wait = context.facts.wait;
+    let mut held = BTreeSet::new();
+    for _ in 0..BINDS_MAX {
+        // Find the locks that the transaction lacks.
+        let catalog = open.catalog().await?;
+        let all = find(&catalog)?.into_iter().flat_map(|oid| locks_of(oid, &catalog, context));
+        let mut missing = Vec::from_iter(all);
+        missing.retain(|lock| match lock {
+            ObjectLock::Relation(id) => {
+                !open.is_new(*id) && !open.txn.table_modes(*id).contains(mode)
+            }
+            ObjectLock::Schema(_) | ObjectLock::Oid(_) => held.insert(lock.clone()),
+        });
+        if missing.is_empty() {
+            return Ok(());
+        }
+        drop(catalog);
+
+        // Take them, and read what their former holders have committed.
+        open.change_catalog()?;
+        for lock in missing {
+            context.tick(LOOKUP_ROWS).await;
+            match lock {
+                ObjectLock::Relation(id) if mode.is_weak() && open.txn.use_table(id, mode) => {}
+                ObjectLock::Relation(id) => open.txn.take_table_lock(id, mode, wait).await?,
+                ObjectLock::Schema(key) => {
+                    rows::share(&open.txn, SystemTable::Schemas, key, wait).await?
+                }
+                ObjectLock::Oid(oid) => {
+                    open.txn.lock_object(oid, LockMode::KeyShared, wait).await?
+                }
+            }
+        }
+        see_dependents(context).await?;
+    }
+    Err(changed_too_often())
+}
+
+/// A lock for which the DROP of an object waits.
+#[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
+enum ObjectLock {
+    Relation(TableId),
+    /// The row of a schema.
+    Schema(Key),
+    Oid(u32),
+}
+
+/// Returns the locks that keep an object. A part of a table, a role and a database have none here.
+fn locks_of(oid: u32, catalog: &Catalog, context: &ExecContext) -> Vec<ObjectLock> {
+    if let Some(relation) = catalog.relation_by_oid(oid) {
+        return relation.lock_ids().map(ObjectLock::Relation).collect();
+    }
+    if let Some(address) = catalog.address(oid) {
+        return Vec::from_iter((FIRST_USER_OID <= oid).then(|| ObjectLock::Oid(address.oid())));
+    }
+    let database = context.facts.database.oid;
+    let schema = catalog.schemas(database).find(|schema| schema.oid == oid);
+    Vec::from_iter(schema.map(|schema| ObjectLock::Schema(schema_key(database, &schema.name))))
 }
 
 fn is_written(context: &ExecContext, key: Key) -> bool {

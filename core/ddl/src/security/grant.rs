@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{comment_rows, names};
+use crate::common::{comment_rows, names, object_locks};
 use crate::routine::function;
 use crate::security::authorizer;
 use shardforge_base::auth::privilege::{self, AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
+use shardforge_base::table_lock::TableLockMode;
 use shardforge_parser::ast::{
     GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName, TypeReference,
 };
@@ -77,11 +78,19 @@ pub(crate) fn database(catalog: &Catalog, name: &Name) -> Result<u32, SqlError> 
     })
 }
 
-fn objects(
-    change @ PrivilegeChange { kind, target, .. }: &PrivilegeChange,
+/// What a statement names.
+struct Targets<'a> {
+    objects: Vec<Secured>,
+    /// The functions that have no privileges of their own.
+    skipped: Vec<&'a ObjectName>,
+}
+
+fn targets<'a>(
+    change @ PrivilegeChange { kind, target, .. }: &'a PrivilegeChange,
     context: &ExecContext,
     catalog: &Catalog,
-) -> Result<Vec<Secured>, SqlError> {
+) -> Result<Targets<'a>, SqlError> {
+    let mut skipped = Vec::new();
     let here = context.facts.database.oid;
     let schema = |name: &Name| {
         catalog
@@ -104,7 +113,11 @@ fn objects(
         GrantTarget::LargeObjects(_) => Ok(Vec::new()), // the catalog does not contain them
         GrantTarget::Routines(names) => names
             .iter()
-            .filter_map(|name| routine(name, change, context, catalog).transpose())
+            .filter_map(|name| {
+                let found = routine(name, change, context, catalog).transpose();
+                skipped.extend(found.is_none().then_some(&name.name));
+                found
+            })
             .collect(),
         // ALL … IN SCHEMA selects the existing objects of the statement's kind.
         GrantTarget::InSchemas(schemas, word) => {
@@ -120,10 +133,11 @@ fn objects(
             let within = relations
                 .chain(routines)
                 .filter(|(schema_name, _)| schemas.iter().any(|name| name.text == *schema_name));
-            return Ok(within
+            let objects = within
                 .filter_map(|(_, oid)| catalog.secured(here, oid))
                 .filter(|object| object.kind == *kind)
-                .collect());
+                .collect();
+            return Ok(Targets { objects, skipped });
         }
         // Default privileges have one object for each role and schema. The schema 0 stands for all.
         GrantTarget::Defaults(roles, schemas) => {
@@ -145,13 +159,15 @@ fn objects(
                 name: String::new(),
                 owner,
             };
-            return Ok(roles
+            let objects = roles
                 .iter()
                 .flat_map(|role| schemas.iter().map(|schema| future(*role, *schema)))
-                .collect());
+                .collect();
+            return Ok(Targets { objects, skipped });
         }
     };
-    Ok(oids?.into_iter().filter_map(|oid| catalog.secured(here, oid)).collect())
+    let objects = oids?.into_iter().filter_map(|oid| catalog.secured(here, oid)).collect();
+    Ok(Targets { objects, skipped })
 }
 
 /// Whether ALL FUNCTIONS, PROCEDURES or ROUTINES includes a kind of routines.
@@ -192,14 +208,21 @@ fn wanted(
     Ok(wanted)
 }
 
+/// Runs GRANT or REVOKE. It waits for an open DROP of its objects, and for ACCESS EXCLUSIVE on a relation.
 pub(crate) async fn change(
     change: &PrivilegeChange,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    let grantees = checked_grantees(change, context, &*context.open.catalog().await?)?;
+    let named = |catalog: &Catalog| locked_oids(change, context, catalog);
+    object_locks::hold(context, TableLockMode::AccessShare, &named).await?;
     let catalog = context.open.catalog().await?;
-    let grantees = checked_grantees(change, context, &catalog)?;
     let columns: usize = change.rights.iter().map(|(_, columns)| columns.len()).sum();
-    for object in objects(change, context, &catalog)? {
+    let Targets { objects, skipped } = targets(change, context, &catalog)?;
+    for name in skipped {
+        names::notice(context, format!("function {name} has no privileges of its own, skipping"));
+    }
+    for object in objects {
         let wanted = wanted(change, &object, &catalog)?;
         let item_count = wanted.len() * grantees.len();
         if change.is_grant && limit::ROW_BYTES_MAX < item_count * ITEM_BYTES {
@@ -213,6 +236,24 @@ pub(crate) async fn change(
         .await?;
     }
     Ok(())
+}
+
+/// Returns the OIDs of the objects that a statement locks. Default privileges lock their schema.
+/// A role locks no object for which it has no privilege, because others would wait for it. The statement fails then.
+fn locked_oids(
+    change: &PrivilegeChange,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Vec<u32>, SqlError> {
+    let authority = context.authority(catalog);
+    let locked = |object: Secured| match object.of {
+        (.., Some((schema, _))) => Some(schema),
+        (_, oid, None) => [Operation::Own, Operation::AnyColumn(object.kind.all())]
+            .into_iter()
+            .any(|operation| authority.authorize(operation, oid).is_ok())
+            .then_some(oid),
+    };
+    Ok(targets(change, context, catalog)?.objects.into_iter().filter_map(locked).collect())
 }
 
 /// Returns the distinct roles of a statement, after [`check_clauses`].
@@ -511,11 +552,7 @@ fn routine(
     catalog: &Catalog,
 ) -> Result<Option<u32>, SqlError> {
     let function = match function::find(name, context, catalog) {
-        Err(_) if is_unlisted_member(name, change.is_grant, context, catalog) => {
-            let message = format!("function {} has no privileges of its own, skipping", name.name);
-            names::notice(context, message);
-            return Ok(None);
-        }
+        Err(_) if is_unlisted_member(name, change.is_grant, context, catalog) => return Ok(None),
         Err(error)
             if [sqlstate::UNDEFINED_FUNCTION, sqlstate::FEATURE_NOT_SUPPORTED]
                 .contains(&error.state) =>

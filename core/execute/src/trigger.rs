@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::constraints::updated_columns;
 use crate::run::{Pending, row_bytes};
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::SqlError;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -286,7 +286,7 @@ fn is_deferred(due: &TriggerEvent, modes: &ConstraintModes) -> bool {
 }
 
 /// Runs an AFTER trigger as the role that has changed the row. That is the table's owner for the action of a foreign key.
-pub(crate) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
+async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
     let Some(writer) = context.resume(&due.security) else {
         return context.services.routines.run_trigger(due, context).await.map(drop);
     };
@@ -314,19 +314,26 @@ pub(crate) fn take_deferred(
     Some(Rc::clone(&pending.event))
 }
 
-/// Fails with 55006 if deferred triggers wait for rows of a table. They need its present definition.
-pub fn check_no_events(table: &TableDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    if context
-        .open
-        .routines
-        .borrow()
-        .events
-        .iter()
-        .any(|pending| !pending.has_fired && pending.event.table.oid == table.oid)
-    {
-        let message =
-            format!("cannot change table \"{}\" because it has pending trigger events", table.name);
-        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+/// Runs the trigger of an event from [`take_deferred`], with the present names of the trigger, its table and the columns.
+/// Does nothing if the trigger was dropped, which DETACH PARTITION also does to an inherited one.
+pub(crate) async fn run_deferred(
+    due: &TriggerEvent,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let table = context.open.catalog().await?.table_by_oid(due.table.oid).cloned();
+    let Some(table) = table.filter(|table| due.table.version < table.version) else {
+        return run(due, context).await;
+    };
+    let oid = due.table.triggers[due.trigger].oid;
+    let Some(trigger) = table.triggers.iter().position(|trigger| trigger.oid == oid) else {
+        return Ok(());
+    };
+    // A cascade can drop a column. The rows of the event then need their former descriptor.
+    let [earlier, present] = [&due.table, &table]
+        .map(|table| table.columns.iter().map(|column| (column.id, &column.ty)));
+    if !earlier.eq(present) {
+        return run(due, context).await;
     }
-    Ok(())
+    let renamed = TriggerEvent { table, trigger, ..due.clone() };
+    run(&renamed, context).await
 }

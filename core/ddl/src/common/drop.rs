@@ -59,11 +59,11 @@ pub(crate) async fn drop_objects(
         let oids = targets.iter().filter_map(named_oid);
         let (tables, others): (Vec<_>, _) =
             oids.partition(|oid| catalog.table_by_oid(*oid).is_some());
+        exclude_references(context, &others).await?;
+        let locked = lock_targets(context, &catalog, &targets).await?;
         for table in tables.iter().filter_map(|oid| catalog.table_by_oid(*oid)) {
             check_no_cursor(context, table, "DROP TABLE")?;
         }
-        exclude_references(context, &others).await?;
-        let locked = lock_targets(context, &catalog, &targets).await?;
         exclude_references(context, &tables).await?;
         // Other transactions may have changed the catalog while this one waited for the locks.
         lock::see_dependents(context).await?;
@@ -99,10 +99,10 @@ async fn lock_named(
     for root in roots {
         let ObjectAddress::Relation(oid) = root else { continue };
         let Some(table) = catalog.table_by_oid(*oid) else { continue };
-        check_no_cursor(context, table, "DROP TABLE")?;
         for oid in table.bounding_table().into_iter().chain([table.oid]) {
             lock::table(context, oid).await?;
         }
+        check_no_cursor(context, table, "DROP TABLE")?;
     }
     let now = context.open.catalog().await?;
     let database = context.facts.database.oid;

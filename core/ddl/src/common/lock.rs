@@ -127,19 +127,6 @@ pub(crate) async fn bind_all<D: Lockable>(
     mode: Option<TableLockMode>,
     find: Finder<'_, D>,
 ) -> Result<Vec<Locked<D>>, SqlError> {
-    let all = bind_beside_events(context, mode, find).await?;
-    for table in all.iter().filter_map(|locked| locked.value.table()).filter(|_| mode.is_some()) {
-        shardforge_execute::trigger::check_no_events(table, context)?;
-    }
-    Ok(all)
-}
-
-/// As [`bind_all`], for a change that the pending trigger events of a table permit.
-pub(crate) async fn bind_beside_events<D: Lockable>(
-    context: &ExecContext,
-    mode: Option<TableLockMode>,
-    find: Finder<'_, D>,
-) -> Result<Vec<Locked<D>>, SqlError> {
     let open = &context.open;
     let wait = context.facts.wait;
     for _ in 0..BINDS_MAX {

@@ -103,12 +103,26 @@ pub(crate) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         return Ok(());
     };
     detach::check_complete(&locked.value)?;
-    for part in context.open.catalog().await?.partition_tree(&locked.value) {
+    let count = if alter.actions.iter().any(checks_partitions) { usize::MAX } else { 1 };
+    for part in context.open.catalog().await?.partition_tree(&locked.value).take(count) {
         check_no_cursor(context, part, "ALTER TABLE")?;
     }
     let mut change = TableChange::new(context, locked);
     (change.recursion.only, change.recursion.is_named) = (alter.only, true);
     apply_all(change, alter).await
+}
+
+/// Whether the cursors and pending events of a partition prevent an action on the table above it.
+fn checks_partitions(action: &AlterTableAction) -> bool {
+    !matches!(
+        action,
+        AlterTableAction::EnableTrigger(..)
+            | AlterTableAction::Owner(_)
+            | AlterTableAction::RowSecurity(_)
+            | AlterTableAction::Setting(_)
+            | AlterTableAction::Options(_)
+            | AlterTableAction::ResetOptions(_)
+    )
 }
 
 /// Returns the mode in which an action locks its table.

@@ -64,11 +64,9 @@ pub(crate) async fn add(
                     Operation::AnyColumn(privilege::REFERENCES),
                     parent.oid,
                 )?;
-                Ok(vec![parent])
+                Ok(Some(parent))
             };
-            // Its rows and triggers stay as they are, so it may have pending events.
-            let mode = Some(TableLockMode::ShareRowExclusive);
-            lock::bind_beside_events(context, mode, &find).await?.pop()
+            lock::bind_against(context, TableLockMode::ShareRowExclusive, find).await?
         }
     };
 
@@ -83,7 +81,7 @@ pub(crate) async fn add(
     authorizer::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         let mode = Some(TableLockMode::ShareRowExclusive);
-        raise_all(vec![key.table], table.oid, mode, Events::Allowed, context).await?;
+        raise_all(vec![key.table], table.oid, mode, context).await?;
     }
     table.foreign_keys.push(key);
     Ok(())
@@ -112,8 +110,7 @@ pub(crate) async fn raise_versions(
     except: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), Events::Refused, context)
-        .await
+    raise_all(vec![oid], except, Some(TableLockMode::ShareRowExclusive), context).await
 }
 
 /// Does the same for the tables that refer to keys which the statement has moved. Their earlier plans lock keys in the old storage.
@@ -126,14 +123,14 @@ pub(crate) async fn fence_referring(context: &ExecContext) -> Result<(), SqlErro
         return Ok(());
     }
 
-    // Wait for their writers. Their definitions stay, so the pending events of this transaction do too.
+    // Wait for their writers.
     let catalog = context.open.catalog().await?;
     let tables = all.iter().filter_map(|oid| catalog.table_by_oid(*oid));
     let parts = tables.flat_map(|table| catalog.partition_tree(table)).map(|part| part.id);
     let ids = Vec::from_iter(parts.filter(|id| !context.open.is_new(*id)));
     let mode = TableLockMode::ShareRowExclusive;
     context.open.txn.lock_tables(&ids, mode, context.facts.wait).await?;
-    raise_all(all.into_iter().collect(), 0, None, Events::Allowed, context).await
+    raise_all(all.into_iter().collect(), 0, None, context).await
 }
 
 /// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
@@ -187,28 +184,16 @@ async fn renew(locked: &Locked<TableDescriptor>, context: &ExecContext) -> Resul
     new_version::replace(context, locked, &new).await
 }
 
-/// Whether a table may have pending trigger events.
-#[derive(Clone, Copy)]
-enum Events {
-    Allowed,
-    Refused,
-}
-
 /// Locks tables in a mode, each before its partitions and these in their order, and gives them new versions.
 async fn raise_all(
     mut open: Vec<u32>,
     except: u32,
     mode: Option<TableLockMode>,
-    events: Events,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     while let Some(oid) = open.pop() {
-        let find = |catalog: &Catalog| Ok(Vec::from_iter(catalog.table_by_oid(oid).cloned()));
-        let mut found = match events {
-            Events::Allowed => lock::bind_beside_events(context, mode, &find).await?,
-            Events::Refused => lock::bind_all(context, mode, &find).await?,
-        };
-        let Some(locked) = found.pop() else { continue };
+        let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+        let Some(locked) = lock::bind_against(context, mode, find).await? else { continue };
         if let Some(partitioning) = locked.value.routing() {
             open.extend(partitioning.parts.iter().rev().map(|part| part.oid));
         }

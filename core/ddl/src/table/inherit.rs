@@ -27,6 +27,7 @@ use shardforge_planner::catalog::partition::ParentTable;
 use shardforge_planner::catalog::routine::TriggerDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_sql::context::current_row::check_no_cursor;
 use shardforge_sql::context::execution::ExecContext;
 
 /// By the name of a column, its default before the first ALTER COLUMN of the statement.
@@ -163,8 +164,10 @@ pub(crate) async fn replaced(
     };
     let new = Rc::new(new.clone());
     let needed = needed_for_partitions(old, &new, how);
-    // The pending events of a partition do not prevent ENABLE or DISABLE TRIGGER above it.
-    let only_switches = !how.switched.is_empty() && against == TableLockMode::ShareRowExclusive;
+    // ALTER TABLE has checked its partitions. Other children are only concerned if they inherit the change.
+    let checks_use = how.is_named
+        && new.routing().is_none()
+        && ((&old.columns, &old.checks) != (&new.columns, &new.checks) || !how.altered.is_empty());
 
     // Lock each child and repeat the change. `finish` passes it on to the children of that child.
     for oid in children {
@@ -174,13 +177,12 @@ pub(crate) async fn replaced(
                 let message = "cannot alter temporary tables of other sessions";
                 return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
             }
-            Ok(Vec::from_iter(catalog.table_by_oid(oid).cloned()))
+            Ok(catalog.table_by_oid(oid).cloned())
         };
-        let mut locked = match only_switches {
-            true => lock::bind_beside_events(context, Some(against), &find).await?,
-            false => lock::bind_all(context, Some(against), &find).await?,
-        };
-        let Some(locked) = locked.pop() else { continue };
+        let Some(locked) = lock::bind_against(context, against, find).await? else { continue };
+        if checks_use {
+            check_no_cursor(context, &locked.value, "ALTER TABLE")?;
+        }
         let mut change = TableChange::new(context, locked);
         change.recursion = Recursion { only: false, ..how.clone() };
         // A table with several parents is reached several times, but its columns are altered only once.

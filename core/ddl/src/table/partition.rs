@@ -54,9 +54,9 @@ pub(crate) async fn lock_default(table: u32, context: &ExecContext) -> Result<()
     let find = |catalog: &Catalog| {
         let routing = catalog.table_by_oid(table).and_then(|table| table.routing());
         let default = routing.and_then(Partitioning::default_part);
-        Ok(Vec::from_iter(default.and_then(|oid| catalog.table_by_oid(oid)).cloned()))
+        Ok(default.and_then(|oid| catalog.table_by_oid(oid)).cloned())
     };
-    lock::bind_beside_events(context, Some(TableLockMode::AccessExclusive), &find).await.map(drop)
+    lock::bind(context, find).await.map(drop)
 }
 
 pub(super) async fn change_parts(

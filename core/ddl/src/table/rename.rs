@@ -118,14 +118,7 @@ async fn move_name(
 }
 
 async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlError> {
-    let find =
-        |catalog: &Catalog| names::table(context, catalog, &what.name).map(|table| vec![table]);
-    let mode = Some(TableLockMode::AccessExclusive);
-    let mut found = match what.part {
-        RenamedPart::Whole => lock::bind_beside_events(context, mode, &find).await?,
-        _ => lock::bind_all(context, mode, &find).await?,
-    };
-    let locked = found.pop().ok_or_else(|| names::undefined(&what.name))?;
+    let locked = lock::named_table(context, &what.name).await?;
     let catalog = context.open.catalog().await?;
     let old = &locked.value;
     inheritance::check_rename(old, what, &catalog)?;

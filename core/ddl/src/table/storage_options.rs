@@ -16,6 +16,7 @@ use shardforge_pg_catalog::layout;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_sql::context::current_row::check_no_cursor;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::protocol::NoticeSeverity;
@@ -280,6 +281,7 @@ async fn mark_clustered(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let mut change = TableChange::new(context, lock::named_table(context, name).await?);
+    check_no_cursor(context, &change.new, "CLUSTER")?;
     let table = &mut change.new;
     if let Some(index) = index {
         let oid = ordered_index(table, index, &*context.open.catalog().await?)?;

@@ -42,11 +42,11 @@ pub(crate) async fn truncate(
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
         let catalog = context.open.catalog().await?;
-        let below = catalog.descendants(&locked.value, &context.facts.search_path());
+        let mut members = catalog.descendants(&locked.value, &context.facts.search_path());
+        members.truncate(if *only { 1 } else { usize::MAX });
         let earlier_count = all.len();
-        for member in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
+        for member in &members {
             context.check_session(&catalog, member.oid)?;
-            check_no_cursor(context, member, "TRUNCATE")?;
             if !all.contains(&member.oid) {
                 all.push(member.oid);
             }
@@ -55,6 +55,7 @@ pub(crate) async fn truncate(
         if earlier_count + 1 < all.len() {
             lock::tables(context, &all[earlier_count..]).await?;
         }
+        members.iter().try_for_each(|member| check_no_cursor(context, member, "TRUNCATE"))?;
     }
     truncate_locked(all, restart_identity, cascade, context).await
 }

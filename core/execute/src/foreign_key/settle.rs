@@ -104,7 +104,7 @@ pub async fn settle_deferred(
             let Some(due) = trigger::take_deferred(at, modes, context) else { continue };
             let end = (ChangeOrder { cause: at as u32 + 1, row: 0 }, RowStage::EarlyTrigger, 0);
             Box::pin(schedule.run_until(Some(end), context)).await?;
-            Box::pin(trigger::run(&due, context)).await?;
+            Box::pin(trigger::run_deferred(&due, context)).await?;
             has_fired = true;
         }
         Box::pin(schedule.run_until(None, context)).await?;

@@ -149,8 +149,8 @@ pub fn find(context: &ExecContext, name: Option<&str>, table: u32) -> Result<Cur
     Ok(CurrentRow { id: ids[at].clone(), snapshot, first_change: tracking.first_change })
 }
 
-/// Fails with 55006 if an open cursor of the transaction reads a table, or if deferred checks of foreign keys wait for its rows.
-/// `verb` names the statement that would change it.
+/// Fails with 55006 if an open cursor of the transaction reads a table, or if deferred triggers or checks of foreign keys wait for its rows.
+/// `verb` names the statement that would change it. The callers are those of PostgreSQL's `CheckTableNotInUse`.
 pub fn check_no_cursor(
     context: &ExecContext,
     table: &TableDescriptor,
@@ -164,7 +164,9 @@ pub fn check_no_cursor(
     let state = context.open.routines.borrow();
     let reason = if lines.iter().any(|line| line.tracking.used.contains(&table.id)) {
         "is being used by active queries in this session"
-    } else if state.checked_tables.iter().flat_map(|all| all.iter()).any(|key| key.0 == table.oid) {
+    } else if state.checked_tables.iter().flat_map(|all| all.iter()).any(|key| key.0 == table.oid)
+        || state.events.iter().any(|due| !due.has_fired && due.event.table.oid == table.oid)
+    {
         "has pending trigger events"
     } else {
         return Ok(());

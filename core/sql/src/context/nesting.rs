@@ -23,6 +23,7 @@ use super::routines::TransactionControl;
 use std::rc::Rc;
 
 /// An AFTER trigger that fires at the end of the statement.
+#[derive(Clone)]
 pub struct TriggerEvent {
     pub table: Rc<TableDescriptor>,
     /// The position among the table's triggers.

@@ -101,7 +101,7 @@ impl RowLocker {
     }
 
     /// Locks the first one of `rows`, which must not be empty. The next call must begin with the second one.
-    /// With `skips` a busy row is no error.
+    /// With `skips` a busy row is no error, and `wait` must be [`LockWait::No`].
     ///
     /// # Errors
     ///
@@ -121,7 +121,7 @@ impl RowLocker {
             }
             if self.known.is_empty() {
                 let rows = Vec::from_iter(rows);
-                match Box::pin(self.request(&rows, wait, run)).await {
+                match Box::pin(self.request(&rows, wait, skips, run)).await {
                     Err(error) if skips && error.state == sqlstate::LOCK_NOT_AVAILABLE => {
                         self.known.push_back(RowState::Busy)
                     }
@@ -152,11 +152,12 @@ impl RowLocker {
         Ok(is_same)
     }
 
-    /// Sends one round of requests, and adds the states of the first rows.
+    /// Sends one round of requests, and adds the states of the first rows. `rows` must not be empty.
     async fn request(
         &mut self,
         rows: &[WantedRow<'_>],
         wait: LockWait,
+        skips: bool,
         run: &PlanState,
     ) -> Result<(), SqlError> {
         let txn = &run.context.open.txn;
@@ -164,10 +165,15 @@ impl RowLocker {
             |row: &WantedRow<'_>| row.key_lock(row.key.clone(), txn.row_target(row.lock), run);
         let locks = rows.iter().map(key_lock).collect::<Result<Vec<_>, _>>()?;
         let scope = LockScope { command: run.command, since: None, wait };
-        let failed = |failure| rows[0].failure(failure, wait, run);
-        for (row, outcome) in
-            rows.iter().zip(txn.lock_in_order(&locks, scope).await.map_err(failed)?)
-        {
+        let outcomes = match skips {
+            true => txn.lock_free_rows(&locks, run.command).await,
+            false => txn.lock_in_order(&locks, scope).await,
+        };
+        let outcomes = outcomes.map_err(|failure| rows[0].failure(failure, wait, run))?;
+        if outcomes.is_empty() {
+            self.known.push_back(RowState::Busy);
+        }
+        for (row, outcome) in rows.iter().zip(outcomes) {
             self.known.push_back(match outcome {
                 LockOutcome::Locked(Some(found)) if found.has_version(row.version) => {
                     RowState::Same

@@ -75,7 +75,7 @@ impl Replica {
         }
     }
 
-    /// As [`Self::lock_in_order`] for one cached row that is free and has not changed. Returns `None` in all other cases.
+    /// As [`Self::lock_in_order`] for one cached row that has not changed, and is free or needs no wait. Returns `None` in all other cases.
     pub(super) fn try_lock_in_order(
         &self,
         term: u64,
@@ -94,14 +94,20 @@ impl Replica {
             return None;
         }
         // The lock table reports a deadlock only once, so an error must not be dropped.
-        match self.try_claim(body, 0) {
-            Ok(token) => {
-                let token = token.filter(|token| token.term == term)?;
-                self.leader.borrow_mut().tscache.raise(key, body.read.at, Some(body.read.txn.id));
-                Some(Ok(ShardResponse::Locks(vec![LockAnswer::Locked(version.map(stored), token)])))
+        let response = match self.try_claim(body, 0) {
+            Ok(Some(token)) if token.term == term => {
+                Ok(ShardResponse::Locks(vec![LockAnswer::Locked(version.map(stored), token)]))
             }
-            Err(error) => Some(Err(error)),
-        }
+            Ok(None)
+                if body.read.wait == Wait::No && matches!(body.target, LockTarget::Row { .. }) =>
+            {
+                Err(ReplicaError::LockTimeout)
+            }
+            Ok(_) => return None,
+            Err(error) => return Some(Err(error)),
+        };
+        self.leader.borrow_mut().tscache.raise(key, body.read.at, Some(body.read.txn.id));
+        Some(response)
     }
 
     /// Takes the lock of the key at a position, if it is free.

@@ -128,6 +128,31 @@ impl Transaction {
         .await
     }
 
+    /// As [`Self::lock_in_order`] without a wait. Returns no outcome if the first key is busy.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard does not answer.
+    pub async fn lock_free_rows(
+        &self,
+        locks: &[KeyLock],
+        command: CommandNumber,
+    ) -> Result<Vec<LockOutcome>, TxnError> {
+        let outcomes = match locks {
+            [one] if let Some(outcome) = self.try_lock_one(one, command) => {
+                outcome.map(|one| vec![one])
+            }
+            _ => {
+                self.lock_in_order(locks, LockScope { command, since: None, wait: LockWait::No })
+                    .await
+            }
+        };
+        match outcomes {
+            Err(TxnError::LockTimeout) => Ok(Vec::new()),
+            outcomes => outcomes,
+        }
+    }
+
     /// Takes locks of [`KeyLock::of_key`] in their order, and returns the newest rows. Free ones need one round trip for all shards.
     pub(super) async fn lock_all(
         &self,
@@ -451,8 +476,13 @@ impl Transaction {
         let lock =
             KeyLock { index_ref, key, hash, mode: mode.mode, target: self.first_target(mode) };
         let outcome = match self.try_lock_one(&lock, scope.command) {
-            Some(outcome) => outcome?,
-            None => {
+            Some(Ok(outcome)) => outcome,
+            Some(Err(error))
+                if !matches!(error, TxnError::LockTimeout) || scope.wait == LockWait::No =>
+            {
+                return Err(error);
+            }
+            Some(Err(_)) | None => {
                 let mut outcomes = self.lock_in_order(std::slice::from_ref(&lock), scope).await?;
                 outcomes.pop().unwrap_or(LockOutcome::Unlocked(None))
             }
@@ -477,8 +507,8 @@ impl Transaction {
         Ok(if is_hidden { LockOutcome::Unlocked(None) } else { outcome })
     }
 
-    /// Returns the outcome if the leader is on this node, and the row is cached and free.
-    pub(super) fn try_lock_one(
+    /// Returns the outcome if the leader is on this node, and the row is cached. A busy row may give [`TxnError::LockTimeout`].
+    fn try_lock_one(
         &self,
         lock: &KeyLock,
         command: CommandNumber,
@@ -533,15 +563,8 @@ impl Transaction {
                 mode: lock.mode,
                 target,
             };
-            let scope = LockScope { command, since: None, wait: LockWait::No };
             let locks = Vec::from_iter(keys.iter().map(wanted));
-            let outcomes = match &locks[..] {
-                [one] if let Some(outcome) = self.try_lock_one(one, command) => vec![outcome?],
-                _ => match self.lock_in_order(&locks, scope).await {
-                    Err(TxnError::LockTimeout) => Vec::new(),
-                    outcomes => outcomes?,
-                },
-            };
+            let outcomes = self.lock_free_rows(&locks, command).await?;
             for (key, outcome) in keys.iter().zip(outcomes) {
                 let (LockOutcome::Locked(row) | LockOutcome::Unlocked(row)) = outcome else {
                     break;

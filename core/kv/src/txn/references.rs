@@ -141,7 +141,7 @@ impl Transaction {
         let locks = Vec::from_iter(keys.iter().map(|key| self.reference_lock(index_ref, key)));
 
         // A free row of the statement's snapshot needs no new timestamp.
-        let mut outcomes = self.lock_free_rows(&locks).await?;
+        let mut outcomes = self.lock_free_rows(&locks, CommandNumber::NEWEST).await?;
         if outcomes.len() == locks.len() && outcomes.iter().all(|outcome| outcome.found().is_some())
         {
             return Ok(outcomes);
@@ -165,7 +165,7 @@ impl Transaction {
             return Ok(());
         }
         let locks = keys.iter().map(|(index_ref, key)| self.reference_lock(*index_ref, key));
-        self.lock_free_rows(&Vec::from_iter(locks)).await.map(drop)
+        self.lock_free_rows(&Vec::from_iter(locks), CommandNumber::NEWEST).await.map(drop)
     }
 
     fn reference_lock(&self, index_ref: IndexRef, routed: &RoutedKey) -> KeyLock {
@@ -185,23 +185,6 @@ impl Transaction {
         state.has_references && state.spill.shards.is_empty() && keys.iter().all(is_referenced)
     }
 
-    /// Returns the outcomes of the first locks that need no wait.
-    async fn lock_free_rows(&self, locks: &[KeyLock]) -> Result<Vec<LockOutcome>, TxnError> {
-        let command = CommandNumber::NEWEST;
-        if let [lock] = locks
-            && let Some(outcome) = self.try_lock_one(lock, command)
-        {
-            return Ok(vec![outcome?]);
-        }
-        match self
-            .lock_in_order(locks, LockScope { command, since: None, wait: LockWait::No })
-            .await
-        {
-            Err(TxnError::LockTimeout) => Ok(Vec::new()),
-            outcomes => outcomes,
-        }
-    }
-
     /// Requests the locks again whose outcomes have no row, and waits for them.
     async fn await_referenced(
         &self,
@@ -219,7 +202,7 @@ impl Transaction {
         let mut done = 0;
         while done < wanted.len() {
             let next = match may_wait {
-                false => self.lock_free_rows(&wanted[done..]).await?,
+                false => self.lock_free_rows(&wanted[done..], CommandNumber::NEWEST).await?,
                 true => {
                     let scope = LockScope { command: CommandNumber::NEWEST, since: None, wait };
                     self.lock_in_order(&wanted[done..], scope).await?

@@ -1,8 +1,9 @@
 //! GRANT, REVOKE and default privileges.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
-use crate::common::{comment_rows, names, object_locks};
+use crate::common::{comment_rows, lock, names, object_locks};
 use crate::routine::function;
 use crate::security::authorizer;
 use shardforge_base::auth::privilege::{self, AclItem, Rights, SecuredKind};
@@ -214,9 +215,7 @@ pub(crate) async fn change(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let grantees = checked_grantees(change, context, &*context.open.catalog().await?)?;
-    let named = |catalog: &Catalog| locked_oids(change, context, catalog);
-    object_locks::hold(context, TableLockMode::AccessShare, &named).await?;
-    let catalog = context.open.catalog().await?;
+    let catalog = lock_targets(change, context).await?;
     let columns: usize = change.rights.iter().map(|(_, columns)| columns.len()).sum();
     let Targets { objects, skipped } = targets(change, context, &catalog)?;
     for name in skipped {
@@ -236,6 +235,33 @@ pub(crate) async fn change(
         .await?;
     }
     Ok(())
+}
+
+/// Locks the objects of a statement and their privileges. Returns the catalog after these locks, because their former holders may
+/// have changed an owner or a grant option.
+async fn lock_targets(
+    change: &PrivilegeChange,
+    context: &ExecContext,
+) -> Result<Rc<Catalog>, SqlError> {
+    let open = &context.open;
+    let named = |catalog: &Catalog| locked_oids(change, context, catalog);
+    let mut locked = BTreeSet::new();
+    for _ in 0..lock::BINDS_MAX {
+        object_locks::hold(context, TableLockMode::AccessShare, &named).await?;
+        let catalog = open.catalog().await?;
+        let oids = named(&catalog)?.into_iter().filter(|oid| locked.insert(*oid));
+        let objects = oids.filter_map(|oid| catalog.secured(context.facts.database.oid, oid));
+        let key = |object: Secured| AccessControl { of: object.of, ..Default::default() }.key();
+        let keys = Vec::from_iter(objects.map(key));
+        if keys.is_empty() || matches!(change.target, GrantTarget::Defaults(..)) {
+            return Ok(catalog);
+        }
+        drop(catalog);
+        open.change_catalog()?;
+        rows::lock_all::<AccessControl>(&open.txn, &keys, context.facts.wait).await?;
+        lock::see_dependents(context).await?;
+    }
+    Err(lock::changed_too_often())
 }
 
 /// Returns the OIDs of the objects that a statement locks. Default privileges lock their schema.

@@ -13,7 +13,8 @@ use shardforge_sql::context::objects::KeptMemory;
 use shardforge_sql::context::references::{ChangeOrder, ConstraintModes};
 use shardforge_sql::context::routine_state::DeferredEvent;
 use shardforge_sql::store::table_access::TableAccess;
-use shardforge_value::datum::Datum;
+use shardforge_value::codec::RowStamp;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::{Record, RowType};
@@ -314,26 +315,31 @@ pub(crate) fn take_deferred(
     Some(Rc::clone(&pending.event))
 }
 
-/// Runs the trigger of an event from [`take_deferred`], with the present names of the trigger, its table and the columns.
+/// Runs the trigger of an event from [`take_deferred`], with the present definitions of the trigger, its table and the columns.
 /// Does nothing if the trigger was dropped, which DETACH PARTITION also does to an inherited one.
 pub(crate) async fn run_deferred(
     due: &TriggerEvent,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let table = context.open.catalog().await?.table_by_oid(due.table.oid).cloned();
-    let Some(table) = table.filter(|table| due.table.version < table.version) else {
+    // A change of an enum gives its tables other descriptors with the same version.
+    let is_later = |table: &Rc<TableDescriptor>| {
+        !Rc::ptr_eq(table, &due.table) && due.table.version <= table.version
+    };
+    let Some(table) = table.filter(is_later) else {
         return run(due, context).await;
     };
     let oid = due.table.triggers[due.trigger].oid;
     let Some(trigger) = table.triggers.iter().position(|trigger| trigger.oid == oid) else {
         return Ok(());
     };
-    // A cascade can drop a column. The rows of the event then need their former descriptor.
-    let [earlier, present] = [&due.table, &table]
-        .map(|table| table.columns.iter().map(|column| (column.id, &column.ty)));
-    if !earlier.eq(present) {
-        return run(due, context).await;
-    }
-    let renamed = TriggerEvent { table, trigger, ..due.clone() };
-    run(&renamed, context).await
+    // A cascade can drop a column, and an enum can get other labels. The rows are then read as stored ones.
+    let [earlier, present] = [&due.table, &table].map(|table| TableAccess::new(Rc::clone(table)));
+    let converted = |row: &Option<Row>| {
+        let convert = |row| present.decode_lazily(&earlier.encode(RowStamp::default(), row)?);
+        row.as_deref().map(convert).transpose()
+    };
+    let old = converted(&due.old)?;
+    let new = converted(&due.new)?;
+    run(&TriggerEvent { table, trigger, old, new, ..due.clone() }, context).await
 }

@@ -44,7 +44,7 @@ use shardforge_sql::protocol::FieldDescription;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::codec::style::TextStyle;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{Expr, cast};
+use shardforge_value::expr::{EvalContext, Expr, cast};
 use shardforge_value::types::DataType;
 use shardforge_value::types::datetime::Zone;
 
@@ -269,7 +269,7 @@ pub struct Planned {
     pub access: Option<Rc<TableAccess>>,
     /// The locks of tables and views that it may take before it runs, in their order.
     pub tables: Rc<[(TableId, TableLockMode)]>,
-    /// The OIDs of the relations that it names, if its parameters may exclude partitions from these locks.
+    /// The OIDs of the relations that it names, if its parameters or dates may exclude partitions from these locks.
     named: Option<Box<[u32]>>,
     /// Whether it reads data of its snapshot beside its tables: through a system view, a STABLE routine or a built-in function.
     pub reads_indirectly: bool,
@@ -299,17 +299,22 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// Returns those of [`Self::tables`] that a run with these parameters needs.
+    /// Returns those of [`Self::tables`] that a run with these parameters needs. The zone and the style of its session convert its dates.
     #[inline]
     pub fn tables_for(
         &self,
         values: &[Datum],
+        zone: &Zone,
+        style: TextStyle,
         open: &OpenTransaction,
     ) -> Rc<[(TableId, TableLockMode)]> {
         if let Some(named) = &self.named
             && let Some(catalog) = open.held_catalog()
         {
-            return locks(&self.plan, named, values, &catalog);
+            let transaction_time = moment_micros(open.began);
+            let context =
+                EvalContext { params: values, transaction_time, style, ..EvalContext::new(zone) };
+            return locks(&self.plan, named, Some(&context), &catalog);
         }
         Rc::clone(&self.tables)
     }
@@ -445,9 +450,8 @@ fn bind_and_optimize(
 
     let may_begin_early = is_simple && names.may_run_twice(&plan.root, tables.len());
     let named = named_relations(&tables, &facts.catalog);
-    let tables = locks(&plan, &named, &[], &facts.catalog);
-    let may_prune =
-        !plan.parameters.is_empty() && has_scanned_partition(&tables, &named, &facts.catalog);
+    let tables = locks(&plan, &named, None, &facts.catalog);
+    let may_prune = has_scanned_partition(&tables, &named, &facts.catalog);
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
         fields: has_result

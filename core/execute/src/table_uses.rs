@@ -12,7 +12,7 @@ use shardforge_planner::plan::ChangeSource;
 use shardforge_planner::plan::PhysicalPlan;
 use shardforge_planner::plan::{DeletePlan, Plan, PlanRoot, TableScan, UpdatePlan};
 use shardforge_sql::context::authority::usable_path;
-use shardforge_value::datum::Datum;
+use shardforge_value::expr::EvalContext;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -43,15 +43,15 @@ pub(crate) fn is_brief(plan: &Plan, tables: usize, catalog: &Catalog) -> bool {
 }
 
 /// Returns the locks that a statement takes before it runs: first that of its target, then those of the `named` relations in their
-/// order, then those of the partitions that it scans with the `values` of its parameters. Without values, it may scan each planned one.
+/// order, then those of the partitions that it scans with the parameters and settings of `context`. Without one, it may scan each planned one.
 /// A partition for a new row is locked when the row reaches it, and a foreign key takes its modes when a check or an action runs.
 pub(crate) fn locks(
     plan: &Plan,
     named: &[u32],
-    values: &[Datum],
+    context: Option<&EvalContext<'_>>,
     catalog: &Catalog,
 ) -> Rc<[(TableId, TableLockMode)]> {
-    let run = PlannedRun { plan, values, catalog };
+    let run = PlannedRun { plan, context, catalog };
     let roots = || plan.changes.iter().map(|(_, root)| root).chain([&plan.root]);
     let mut modes = BTreeMap::new();
     let mut scans: Vec<&TableScan> = Vec::new();
@@ -165,10 +165,10 @@ fn raise(modes: &mut Modes, oid: u32, mode: TableLockMode) {
     *known = mode.max(*known);
 }
 
-/// A plan with the values of its parameters.
+/// A plan with the values of its parameters and the settings of its session.
 struct PlannedRun<'a> {
     plan: &'a Plan,
-    values: &'a [Datum],
+    context: Option<&'a EvalContext<'a>>,
     catalog: &'a Catalog,
 }
 
@@ -183,7 +183,8 @@ impl PlannedRun<'_> {
             let parts = self.catalog.partition_tree(&scan.table);
             return parts.for_each(|part| raise(modes, part.oid, mode));
         };
-        let selected = scan.partitions_for(self.values, &self.plan.parameters);
+        let selected =
+            self.context.and_then(|context| scan.partitions_for(context, &self.plan.parameters));
         for part in &partitions.scans {
             if selected.as_ref().is_none_or(|all| all.contains(&part.table.oid)) {
                 self.add_scanned(part, mode, modes);

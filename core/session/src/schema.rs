@@ -109,7 +109,19 @@ impl Session {
             self.context(open, &Rc::from([]))
                 .authorize_plan(&planned.needs, planned.catalog_version)?;
         }
-        Ok(open.use_tables(&planned.tables_for(values, open), planned.is_brief))
+        Ok(open.use_tables(&self.tables_of(planned, values, open), planned.is_brief))
+    }
+
+    /// Returns the locks that a run of a plan needs.
+    #[inline]
+    fn tables_of(
+        &self,
+        planned: &Planned,
+        values: &[Datum],
+        open: &OpenTransaction,
+    ) -> Rc<[(TableId, TableLockMode)]> {
+        let settings = self.settings.hot();
+        planned.tables_for(values, &settings.zone, settings.style, open)
     }
 
     /// Waits for the end of the schema changes of a plan's tables, and reads the new catalog.
@@ -120,7 +132,7 @@ impl Session {
         values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<(), SqlError> {
-        let tables = planned.tables_for(values, open);
+        let tables = self.tables_of(planned, values, open);
         let work = open.await_tables(first, &tables, self.lock_wait(), &self.services);
         Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }

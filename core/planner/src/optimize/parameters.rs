@@ -10,7 +10,7 @@ use super::lower::fold;
 use crate::bind::{BoundChange, BoundRoot, BoundStatement, SLOT_BASE};
 use crate::plan::TableScan;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::Expr;
+use shardforge_value::expr::{EvalContext, Expr, eval};
 use shardforge_value::types::DataType;
 
 /// Whether an expression reads a parameter of the client.
@@ -55,11 +55,27 @@ fn set_values(mut open: Vec<&mut Expr>, values: &[Datum], types: &[DataType]) {
 }
 
 impl TableScan {
-    /// Returns the OIDs of the partitions that the scan can read with these parameters. Returns `None` if they exclude none.
-    pub fn partitions_for(&self, values: &[Datum], types: &[DataType]) -> Option<BTreeSet<u32>> {
-        let mut keys = self.partitions.as_ref().filter(|_| !values.is_empty())?.keys.clone();
-        set_values(keys.exprs_mut(), values, types);
-        keys.exprs_mut().into_iter().for_each(|key| *key = fold(key.clone()));
+    /// Returns the OIDs of the partitions that the scan can read with the parameters of `context`, which have these `types`.
+    /// Returns `None` if its keys exclude none.
+    pub fn partitions_for(
+        &self,
+        context: &EvalContext<'_>,
+        types: &[DataType],
+    ) -> Option<BTreeSet<u32>> {
+        let mut keys = self.partitions.as_ref()?.keys.clone();
+        set_values(keys.exprs_mut(), context.params, types);
+        keys.exprs_mut().into_iter().for_each(|key| *key = converted(fold(key.clone()), context));
         self.table.scan_routing()?.select(&keys)
     }
+}
+
+/// Evaluates the casts of a constant that depend on the session, such as the one of a literal to a date. Other expressions stay.
+fn converted(key: Expr, context: &EvalContext<'_>) -> Expr {
+    let mut operand = &key;
+    while let Expr::Cast { expr, .. } = operand {
+        operand = expr;
+    }
+    let is_cast = matches!((&key, operand), (Expr::Cast { .. }, Expr::Const(..)));
+    let value = is_cast.then(|| eval(&key, &[], context).ok()).flatten();
+    value.map_or(key, Expr::constant)
 }

@@ -365,7 +365,8 @@ impl CallFrame {
                 if !planned.tables.is_empty() {
                     context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }
-                let tables = &planned.tables_for(&values, open);
+                let tables =
+                    &planned.tables_for(&values, &context.facts.zone, context.facts.style, open);
                 if let Some(table) = open.use_tables(tables, false) {
                     let wait = context.facts.wait;
                     Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;

@@ -42,7 +42,7 @@ pub(crate) fn is_brief(plan: &Plan, tables: usize, catalog: &Catalog) -> bool {
     }
 }
 
-/// Returns the locks that a statement takes before it runs: first that of its target, then those of the `named` relations in their
+/// Returns the locks that a statement takes before it runs: first those of WITH and of its target, then those of the other `named` relations in their
 /// order, then those of the partitions that it scans with the parameters and settings of `context`. Without one, it may scan each planned one.
 /// A partition for a new row is locked when the row reaches it, and a foreign key takes its modes when a check or an action runs.
 pub(crate) fn locks(
@@ -90,7 +90,7 @@ pub(crate) fn locks(
     let target = plan.root.target().map(|table| table.oid);
     // The views above the target precede it.
     let views = named.iter().copied().take_while(|oid| target.is_some() && is_view(oid));
-    views.clone().for_each(|oid| raise(&mut modes, oid, TableLockMode::RowExclusive));
+    views.for_each(|oid| raise(&mut modes, oid, TableLockMode::RowExclusive));
     // FOR UPDATE through a view locks the view as it locks its first table, which the binder finds next.
     let mut is_locked = false;
     for oid in named.iter().rev() {
@@ -100,7 +100,9 @@ pub(crate) fn locks(
             false => is_locked = modes.get(oid) == Some(&TableLockMode::RowShare),
         }
     }
-    let order = views.chain(target).chain(named.iter().copied());
+    // The binder finds the relations of WITH and these views before the target.
+    let earlier = named.iter().copied().take_while(|oid| Some(*oid) != target);
+    let order = earlier.chain(target).chain(named.iter().copied());
     let mut seen = BTreeSet::new();
     let relations = order.chain(modes.keys().copied()).filter(|oid| seen.insert(*oid));
     let relations = relations.filter_map(|oid| catalog.relation_by_oid(oid));

@@ -214,7 +214,7 @@ def rewrite_of_referenced_table(mismatch, _postgres):
 def phase_of_online_build(mismatch, _postgres):
     """CREATE INDEX CONCURRENTLY waits for other sessions, and holds less meanwhile.
 
-    ShardForge's build waits for locked rows, and first for transactions at REPEATABLE READ. Only
+    ShardForge's build waits for locked rows, also for those that DO UPDATE has skipped, and first for transactions at REPEATABLE READ. Only
     then does its unique index reject duplicates. It waits for no snapshot at READ COMMITTED, and
     for no undone write. It holds no lock between its steps, as another node may continue it.
     """
@@ -228,7 +228,7 @@ def phase_of_online_build(mismatch, _postgres):
         is_unique = any("unique" in sql for sql in running) and "repeatable read" in code
         return bool(running) and (wanted in ("waits", "55P03") or (is_unique and wanted == "23505"))
     if found == "waits":
-        return bool(re.search(r" for (no key )?update|repeatable read", code))
+        return bool(re.search(r" for (no key )?update|do update set [^;]* where a\.|repeatable read", code))
     has_snapshot = "declare c cursor" in code or list(outcomes.values()).count(WAITS) > 1
     return wanted == "waits" and (has_snapshot or mismatch.code()[-1].startswith("rollback to"))
 
@@ -335,9 +335,14 @@ def detach_of_partition(mismatch, postgres):
     """Only PostgreSQL waits, and a partition of a referenced table or of one by hash is detached.
 
     It then drops a foreign key of the referring table to that partition. ShardForge has no such key.
+    ATTACH adds one in the same way, so without the references PostgreSQL must not wait for it.
     PostgreSQL also locks the table above a partition to compute the hash of a written row.
     With ranges in place of the hash it must not wait.
     """
+    if mismatch.symptom()[0] == "waits" and "attach partition" in " ".join(mismatch.code()):
+        without_keys = ((r"^alter table \w+ add (constraint \w+ )?foreign key .*", "select 1"),)
+        if outcome_with(mismatch, postgres, without_keys) not in (None, "waits"):
+            return True
     detached = re.findall(r"alter table (\w+) detach", " ".join(mismatch.code()))
     if mismatch.symptom()[0] != "waits" or not detached:
         return False

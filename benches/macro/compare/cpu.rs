@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Clock ticks per second in `/proc`. The value is the same on all common Linux systems.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// Returns the processes that listen on a TCP port, as far as this user may see them.
+/// Returns the processes that listen on a TCP port, as far as this user may see them. A child that has inherited the socket does not count.
 pub fn listeners(port: u16) -> Vec<u32> {
     let mut sockets = BTreeSet::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
@@ -24,7 +24,9 @@ pub fn listeners(port: u16) -> Vec<u32> {
             }
         }
     }
-    processes().into_iter().filter(|pid| holds(*pid, &sockets)).collect()
+    let holders = Vec::from_iter(processes().into_iter().filter(|pid| holds(*pid, &sockets)));
+    let is_root = |pid: &u32| stat_of(*pid).is_some_and(|(parent, _)| !holders.contains(&parent));
+    holders.iter().copied().filter(is_root).collect()
 }
 
 fn holds(pid: u32, sockets: &BTreeSet<String>) -> bool {
@@ -43,13 +45,8 @@ fn processes() -> Vec<u32> {
 
 /// Returns the processor time of these processes and their descendants, including those that have ended.
 pub fn used(roots: &[u32]) -> Duration {
-    let stats: BTreeMap<u32, (u32, u64)> = processes()
-        .into_iter()
-        .filter_map(|pid| {
-            let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-            Some((pid, parse(&text)?))
-        })
-        .collect();
+    let stats: BTreeMap<u32, (u32, u64)> =
+        processes().into_iter().filter_map(|pid| Some((pid, stat_of(pid)?))).collect();
     let ours = |mut pid: u32| {
         for _ in 0..8 {
             if roots.contains(&pid) {
@@ -64,6 +61,11 @@ pub fn used(roots: &[u32]) -> Duration {
     };
     let ticks: u64 = stats.iter().filter(|(pid, _)| ours(**pid)).map(|(_, (_, ticks))| ticks).sum();
     Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND)
+}
+
+/// Returns the parent and the ticks of a process, unless it has ended.
+fn stat_of(pid: u32) -> Option<(u32, u64)> {
+    parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Returns the parent and the ticks (user, system, and those of ended children) from a line of `stat`.
@@ -114,9 +116,15 @@ mod tests {
     }
 
     #[test]
-    fn our_own_time_is_seen() {
+    fn a_child_with_the_socket_is_no_listener() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        assert_eq!(listeners(port), [std::process::id()]);
+        let socket = std::os::fd::OwnedFd::from(listener.try_clone().unwrap());
+        let mut child =
+            std::process::Command::new("sleep").arg("60").stdin(socket).spawn().unwrap();
+        let found = listeners(port);
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(found, [std::process::id()]);
     }
 }

@@ -12,6 +12,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::place::PLACE_BYTES;
 use super::recent_writes::RecentWrites;
 use crate::knob;
 use crate::storage::port::{Collection, Family};
@@ -20,8 +21,6 @@ use shardforge_base::timestamp::Timestamp;
 
 /// Writes of a table after which it may be cleaned, however small it is.
 pub const DEAD_MIN: u64 = 1_000;
-/// Length of the table and index identifiers at the start of a key.
-const PLACE_BYTES: usize = 8;
 
 /// The writes of one table or index since it was cleaned.
 #[derive(Debug, Default)]

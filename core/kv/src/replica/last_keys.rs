@@ -5,7 +5,7 @@
 //! * No version in the store has a key above a complete entry. That includes tombstones and provisional versions.
 //! * An entry is complete after one search of the store. It follows all writes from before that search on.
 
-use super::range_cache::place_of;
+use super::place::place_of;
 use crate::knob;
 use shardforge_base::map::FixedMap;
 

@@ -54,6 +54,7 @@ mod merge;
 pub mod oracle;
 mod ordered_locks;
 pub mod periods;
+mod place;
 pub mod ports;
 mod proposer;
 pub mod range_cache;

@@ -22,14 +22,12 @@ use super::dead_ranges::DeadRanges;
 use super::last_keys::LastKeys;
 use super::leaf::Leaf;
 pub use super::leaf::RowRef;
+use super::place::place_of;
 use crate::knob;
 use crate::storage::port::Version;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::map::FixedMap;
 use shardforge_base::timestamp::Timestamp;
-
-/// Length of the table and index identifiers at the start of a key.
-pub(super) const PLACE_BYTES: usize = 8;
 
 /// The first key of a leaf's range. Short keys are stored in the nodes of the tree.
 type Start = SmallVec<u8, 24>;
@@ -396,11 +394,6 @@ impl Ranges {
 
 fn kept(key: &[u8]) -> Key {
     Key(Bytes::copy_from_slice(key))
-}
-
-/// Returns the table and index identifiers at the start of a key, as a number. Shorter keys get the highest number.
-pub(super) fn place_of(key: &[u8]) -> u64 {
-    key.first_chunk::<PLACE_BYTES>().map_or(u64::MAX, |head| u64::from_be_bytes(*head))
 }
 
 /// Whether a span is within one table or index.

@@ -12,7 +12,8 @@
 use super::error::ReplicaError;
 use super::intent::Intents;
 use super::lock::Acquired;
-use super::range_cache::{PLACE_BYTES, RowRef};
+use super::place::PLACE_BYTES;
+use super::range_cache::RowRef;
 use super::replica::Replica;
 use super::request::{
     GetBody, KeyRead, LockAnswer, LockBody, LockMode, LockTarget, LockToken, ScanBody,

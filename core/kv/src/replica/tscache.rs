@@ -13,15 +13,13 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::place::PLACE_BYTES;
 use super::reservation::{ReadTarget, Reservations};
 use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::map::KeyedMap;
 use shardforge_base::timestamp::Timestamp;
-
-/// Length of the table and index identifiers at the start of a key.
-const PLACE_BYTES: usize = 8;
 
 /// The reads of a key or span.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

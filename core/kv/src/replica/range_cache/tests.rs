@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::mvcc::version::{VersionHeader, encode, is_tombstone, store_key};
+use crate::replica::place::PLACE_BYTES;
 use crate::storage::memory::MemoryStore;
 use crate::storage::port::{Family, ReadReply, ReadRequest, WriteBatch};
 use crate::storage::versioned::answer;

@@ -83,6 +83,8 @@ struct Query {
     has_ended: bool,
     /// Whether a row has changed at SERIALIZABLE.
     is_outdated: bool,
+    /// Whether it has skipped a busy row. It then expects further ones.
+    has_skipped: bool,
 }
 
 impl Query {
@@ -132,7 +134,7 @@ impl Query {
         count: usize,
         run: &PlanState,
     ) -> Result<Option<Vec<RowState>>, SqlError> {
-        let Self { tables, candidates, locker, is_outdated, .. } = self;
+        let Self { tables, candidates, locker, is_outdated, has_skipped, .. } = self;
         let is_serializable = run.context.open.isolation == Isolation::Serializable;
         let is_uniform = tables
             .iter()
@@ -143,6 +145,10 @@ impl Query {
             if matches!(first[table.column], Datum::Null) {
                 states.push(RowState::Same);
                 continue;
+            }
+            if *has_skipped && tables.len() == 1 && !locker.is_ready() {
+                let wanted = candidates.iter().filter_map(|row| table.wanted(row));
+                Box::pin(locker.pass_busy(wanted, count, run)).await?;
             }
             let parts = candidates
                 .iter()
@@ -165,7 +171,8 @@ impl Query {
                     states.push(RowState::Same);
                 }
                 state @ RowState::Changed(_) => states.push(state),
-                RowState::Gone | RowState::Busy => {
+                state @ (RowState::Gone | RowState::Busy) => {
+                    *has_skipped |= matches!(state, RowState::Busy);
                     locker.skip(
                         tables[at + 1..].iter().filter_map(|table| table.wanted(first)).count(),
                     );
@@ -257,6 +264,7 @@ impl LockOp {
             rechecker,
             has_ended: false,
             is_outdated: false,
+            has_skipped: false,
         })
     }
 

@@ -121,15 +121,8 @@ impl RowLocker {
             }
             if self.known.is_empty() {
                 let rows = Vec::from_iter(rows);
-                match Box::pin(self.request(&rows, wait, skips, run)).await {
-                    Err(error) if skips && error.state == sqlstate::LOCK_NOT_AVAILABLE => {
-                        self.known.push_back(RowState::Busy)
-                    }
-                    result => result?,
-                }
-                let tried =
-                    if self.known.len() == rows.len() { self.tried_max } else { self.known.len() };
-                self.tried_max = (2 * tried).clamp(TRIED_ROWS_MIN, limit::SCAN_ROWS_MAX);
+                Box::pin(self.request(&rows, wait, skips, run)).await?;
+                self.adapt_tries(self.known.len(), rows.len());
             }
         }
         Ok(self.known.pop_front().unwrap_or(RowState::Gone))
@@ -161,9 +154,7 @@ impl RowLocker {
         run: &PlanState,
     ) -> Result<(), SqlError> {
         let txn = &run.context.open.txn;
-        let key_lock =
-            |row: &WantedRow<'_>| row.key_lock(row.key.clone(), txn.row_target(row.lock), run);
-        let locks = rows.iter().map(key_lock).collect::<Result<Vec<_>, _>>()?;
+        let locks = key_locks(rows, run)?;
         let scope = LockScope { command: run.command, since: None, wait };
         let outcomes = match skips {
             true => txn.lock_free_rows(&locks, run.command).await,
@@ -173,12 +164,57 @@ impl RowLocker {
         if outcomes.is_empty() {
             self.known.push_back(RowState::Busy);
         }
+        self.add_states(rows, outcomes, wait, skips, run).await
+    }
+
+    /// For SKIP LOCKED after a busy row: one request passes the busy ones at the start of `rows`, and locks up to `count` behind them.
+    /// [`Self::next`] then returns their states. `rows` must not be empty.
+    ///
+    /// # Errors
+    ///
+    /// 40001 for a changed row at REPEATABLE READ.
+    pub(crate) async fn pass_busy<'a>(
+        &mut self,
+        rows: impl Iterator<Item = WantedRow<'a>>,
+        count: usize,
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
+        let rows = Vec::from_iter(rows.take(self.tried_max));
+        let locks = key_locks(&rows, run)?;
+        let found = run.context.open.txn.lock_after_busy(&locks, count, run.command).await;
+        let (busy_count, outcomes) =
+            found.map_err(|failure| rows[0].failure(failure, LockWait::No, run))?;
+        self.known.extend(std::iter::repeat_with(|| RowState::Busy).take(busy_count));
+        self.adapt_tries(busy_count + outcomes.len(), rows.len());
+        self.add_states(&rows[busy_count..], outcomes, LockWait::No, true, run).await
+    }
+
+    /// Sets the size of the next request: twice the number of rows that the last one has got an answer for.
+    fn adapt_tries(&mut self, answered: usize, tried: usize) {
+        let used = if answered == tried { self.tried_max } else { answered };
+        self.tried_max = (2 * used).clamp(TRIED_ROWS_MIN, limit::SCAN_ROWS_MAX);
+    }
+
+    /// Adds a state for each outcome. Only the last one can lead to another key, which may be busy.
+    async fn add_states(
+        &mut self,
+        rows: &[WantedRow<'_>],
+        outcomes: Vec<LockOutcome>,
+        wait: LockWait,
+        skips: bool,
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
         for (row, outcome) in rows.iter().zip(outcomes) {
             self.known.push_back(match outcome {
                 LockOutcome::Locked(Some(found)) if found.has_version(row.version) => {
                     RowState::Same
                 }
-                outcome => Box::pin(followed(row, outcome, wait, run)).await?,
+                outcome => match Box::pin(followed(row, outcome, wait, run)).await {
+                    Err(error) if skips && error.state == sqlstate::LOCK_NOT_AVAILABLE => {
+                        RowState::Busy
+                    }
+                    state => state?,
+                },
             });
         }
         Ok(())
@@ -204,6 +240,11 @@ impl RowLocker {
         }
         Ok(is_same)
     }
+}
+
+fn key_locks(rows: &[WantedRow<'_>], run: &PlanState) -> Result<Vec<KeyLock>, SqlError> {
+    let txn = &run.context.open.txn;
+    rows.iter().map(|row| row.key_lock(row.key.clone(), txn.row_target(row.lock), run)).collect()
 }
 
 /// Returns the state of a row that another transaction has changed. Follows the row to its new key, and locks that.

@@ -315,6 +315,42 @@ fn transactions_need_the_recorded_round_trips_and_requests() {
     }
 }
 
+#[test]
+fn skip_locked_passes_many_busy_rows_with_few_round_trips() {
+    let mut cluster = Cluster::of(3);
+    cluster.config.initial_shard_count = 1;
+    cluster.config.tuning.sql.default_isolation = None;
+    let world = &mut World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.net.network_faults.latency_us = 1;
+    world.init();
+    let [holder, waker] = [(); 2].map(|()| Puppet::at(world, 1));
+    holder.run(world, "create table jobs (id int primary key)");
+    holder.run(world, "insert into jobs select generate_series(1, 100)");
+    let link = LinkCondition { one_way: ROUND_TRIP / 2, ..Default::default() };
+    world.set_conditions(Conditions::uniform(&world.ids(), link, Default::default()));
+    world.run_for(Duration::from_secs(5));
+
+    let leaders = [SYSTEM_SHARD, ShardId(1)].map(|shard| world.leader_of(shard).unwrap());
+    let other = world.ids().into_iter().find(|node| !leaders.contains(node)).unwrap();
+    let script = "select id from jobs order by id limit 1 for update skip locked;";
+    let worker = Clients::start(world, other, Case { name: "worker", options: "", script }, 1);
+    let trips = |world: &mut World| {
+        let round = |_| {
+            assert_eq!(waker.ask(world, "select count(*) from jobs"), "100");
+            worker.run_round(world)[0]
+        };
+        median((0..WARM_UP + REPETITIONS).map(round).collect())
+    };
+    let alone = trips(world);
+    holder.run(world, "begin");
+    assert_eq!(
+        holder.ask(world, "select count(*) from (select from jobs where id <= 25 for update) j"),
+        "25"
+    );
+    // Each further batch of the scan needs one request for its rows, and one for their locks.
+    assert_eq!([alone, trips(world)], [2, 7]);
+}
+
 /// Returns the round trips and the requests in a line of the table.
 fn cells(line: &str) -> impl Iterator<Item = [u64; 2]> {
     line[NAME_WIDTH..].split_terminator(')').map(|cell| {

@@ -5,6 +5,8 @@
 //! * A request waits only for its first key. It ends before any other key that is busy.
 //! * A key without [`LockAnswer::Locked`] keeps the mode that the transaction had before the request.
 
+use std::num::NonZeroU16;
+
 use super::error::ReplicaError;
 use super::lock::Acquired;
 use super::read::stored;
@@ -73,6 +75,26 @@ impl Replica {
                 None => return Ok(answers),
             }
         }
+    }
+
+    /// Answers [`LockAnswer::Busy`] for the busy keys at the start, and locks up to `count` keys behind them without a wait.
+    pub(super) async fn lock_after_busy(
+        &self,
+        term: u64,
+        body: &LockBody,
+        count: NonZeroU16,
+    ) -> Result<Vec<LockAnswer>, ReplicaError> {
+        let mut answers = Vec::new();
+        for first in 0..body.read.keys.len() {
+            match self.lock_in_order(term, &body.part(first, count.get().into())).await {
+                Err(ReplicaError::LockTimeout) => answers.push(LockAnswer::Busy),
+                locked => {
+                    answers.extend(locked?);
+                    break;
+                }
+            }
+        }
+        Ok(answers)
     }
 
     /// As [`Self::lock_in_order`] for one cached row that has not changed, and is free or needs no wait. Returns `None` in all other cases.

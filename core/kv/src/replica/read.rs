@@ -480,7 +480,8 @@ impl Replica {
         let held = keys.iter().map(|key| self.leader.borrow().locks.mode_of(txn.id, key)).collect();
         let read = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
         let target = LockTarget::Row { only_reads, is_fixed: true, reports_exclusive: false };
-        let answers = match self.lock_in_order(term, &LockBody { read, target, held }).await {
+        let body = LockBody { read, target, held, after_busy: None };
+        let answers = match self.lock_in_order(term, &body).await {
             Err(ReplicaError::LockTimeout) => Vec::new(),
             answers => answers?,
         };

@@ -268,7 +268,11 @@ impl Replica {
         match body {
             RequestBody::Get(body) => Ok(self.unless_lost(body.txn, self.get(body).await?)),
             RequestBody::Lock(body) => {
-                let answers = self.lock_in_order(self.enter().await?, body).await?;
+                let term = self.enter().await?;
+                let answers = match body.after_busy {
+                    None => self.lock_in_order(term, body).await?,
+                    Some(count) => Box::pin(self.lock_after_busy(term, body, count)).await?,
+                };
                 Ok(self.unless_lost(body.read.txn, ShardResponse::Locks(answers)))
             }
             RequestBody::BeginAndGet { read, target, catalog_version } => {

@@ -292,7 +292,7 @@ impl Replica {
         let response = match target {
             None => self.get(&read).await,
             Some(target) => {
-                let body = LockBody { read, target, held: Vec::new() };
+                let body = LockBody::new(read, target);
                 self.lock_in_order(term, &body).await.map(ShardResponse::Locks)
             }
         };

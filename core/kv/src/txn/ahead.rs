@@ -150,7 +150,7 @@ impl Transaction {
         let mut pending =
             source.oracle.request_grant(Timestamp::ZERO, source.deadline()).boxed_local();
         let read = GetBody { at: self.read_timestamp(), ..read };
-        let read = RequestBody::Lock(LockBody { read, target, held: Vec::new() });
+        let read = RequestBody::Lock(LockBody::new(read, target));
         // After an error the statement sends the read by itself, and can wait for the lock.
         let response = source.ask(shard, read).await.ok().map(Box::new);
         let written_at = response.as_deref().and_then(locked_version);

@@ -5,6 +5,7 @@
 //! * While a transaction waits for a key, it has no new lock of a later key of the same call.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
 use futures_util::future::{LocalBoxFuture, join_all};
 
@@ -90,6 +91,8 @@ pub struct LockScope {
 struct Group {
     shard: ShardId,
     places: Vec<usize>,
+    /// See [`LockBody::after_busy`].
+    after_busy: Option<NonZeroU16>,
 }
 
 /// Locks to give back, each with the mode that remains.
@@ -151,6 +154,49 @@ impl Transaction {
             Err(TxnError::LockTimeout) => Ok(Vec::new()),
             outcomes => outcomes,
         }
+    }
+
+    /// Passes the busy rows at the start of `locks`, and locks up to `count` rows behind them as [`Self::lock_free_rows`] does.
+    /// Returns the number of passed rows, and the outcomes of the next ones. Together they cover at least one row.
+    ///
+    /// One request covers the first rows that are in one shard. Requests to other shards would lock rows that are not needed.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard does not answer.
+    pub async fn lock_after_busy(
+        &self,
+        locks: &[KeyLock],
+        count: usize,
+        command: CommandNumber,
+    ) -> Result<(usize, Vec<LockOutcome>), TxnError> {
+        rerouted(async || {
+            let point = self.checked_point(command).await?;
+            let Some(mut group) = self.leading_group(locks, command) else {
+                let outcomes =
+                    self.lock_free_rows(&locks[..count.min(locks.len())], command).await?;
+                return Ok((usize::from(outcomes.is_empty()), outcomes));
+            };
+            group.after_busy = NonZeroU16::new(count.try_into().unwrap_or(u16::MAX));
+            let answers = self.ask_group(locks, &group, point, LockWait::No).await?;
+            let busy_count =
+                answers.iter().take_while(|answer| **answer == LockAnswer::Busy).count();
+            let rest = locks.iter().zip(answers).skip(busy_count);
+            let outcomes = rest.map(|(lock, answer)| self.note_answer(group.shard, lock, answer));
+            Ok((busy_count, outcomes.collect::<Result<_, _>>()?))
+        })
+        .await
+    }
+
+    /// Returns the first locks that one request can take, if there are several. The transaction has written none of their keys.
+    fn leading_group(&self, locks: &[KeyLock], command: CommandNumber) -> Option<Group> {
+        let (own_outcomes, groups) = self.group_locks(locks, command);
+        let mut group = groups.into_iter().next()?;
+        let is_leading =
+            |(at, place): &(usize, &usize)| at == *place && own_outcomes[*at].is_none();
+        let count = group.places.iter().enumerate().take_while(is_leading).count();
+        group.places.truncate(count);
+        (1 < count).then_some(group)
     }
 
     /// Takes locks of [`KeyLock::of_key`] in their order, and returns the newest rows. Free ones need one round trip for all shards.
@@ -271,7 +317,7 @@ impl Transaction {
             };
             match groups.iter_mut().rev().find(fits) {
                 Some(group) => group.places.push(at),
-                None => groups.push(Group { shard, places: vec![at] }),
+                None => groups.push(Group { shard, places: vec![at], after_busy: None }),
             }
             own_outcome
         });
@@ -300,7 +346,10 @@ impl Transaction {
         let response = match ahead(if is_held { LockTarget::Key } else { first.target }) {
             Some(response) => response,
             None => {
-                let body = |wait| self.lock_body(first, keys.clone(), point, wait);
+                let body = |wait| {
+                    let body = self.lock_body(first, keys.clone(), point, wait);
+                    RequestBody::Lock(LockBody { after_busy: group.after_busy, ..body })
+                };
                 self.ask_waiting(group.shard, first.mode, wait, body).await?
             }
         };
@@ -313,20 +362,14 @@ impl Transaction {
     }
 
     /// Returns the request for keys that are locked as `first` is.
-    fn lock_body(
-        &self,
-        first: &KeyLock,
-        keys: Vec<Key>,
-        point: ReadPoint,
-        wait: Wait,
-    ) -> RequestBody {
+    fn lock_body(&self, first: &KeyLock, keys: Vec<Key>, point: ReadPoint, wait: Wait) -> LockBody {
         let KeyLock { index_ref, mode: lock, target, .. } = *first;
         let ReadPoint { at, last_batch } = point;
         let modes = || keys.iter().map(|key| self.held_mode(key));
         let held =
             if modes().any(|mode| mode != LockMode::None) { modes().collect() } else { Vec::new() };
         let read = GetBody { txn: self.as_ref(), index_ref, keys, at, last_batch, lock, wait };
-        RequestBody::Lock(LockBody { read, target, held })
+        LockBody { read, target, held, after_busy: None }
     }
 
     /// Records the lock of an answer, and converts it.
@@ -367,6 +410,7 @@ impl Transaction {
                 Ok(successor.map_or(LockOutcome::Deleted, |key| LockOutcome::Moved(key, at)))
             }
             LockAnswer::Outdated => Ok(LockOutcome::Outdated),
+            LockAnswer::Busy => Err(TxnError::LockTimeout),
         }
     }
 
@@ -517,7 +561,7 @@ impl Transaction {
             self.target_now(lock.index_ref, Route::Hash(lock.hash), &lock.key, command)?;
         self.may_lock_in(shard);
         let body = self.lock_body(lock, vec![lock.key.clone()], point, Wait::No);
-        match self.source.router.try_send(shard, body)? {
+        match self.source.router.try_send(shard, RequestBody::Lock(body))? {
             Ok(ShardResponse::Locks(mut answers)) => {
                 Some(self.note_answer(shard, lock, answers.pop()?))
             }

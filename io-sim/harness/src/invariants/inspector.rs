@@ -197,7 +197,7 @@ fn check_read(
         (Request::BeginAndGet { read, target, .. }, Response::Begun(grant, Some(response))) => {
             let read = GetBody { at: grant.first, ..read.clone() };
             let request = match *target {
-                Some(target) => Request::Lock(LockBody { read, target, held: Vec::new() }),
+                Some(target) => Request::Lock(LockBody::new(read, target)),
                 None => Request::Get(read),
             };
             check_read(model, origin, &request, response)

@@ -129,7 +129,7 @@ impl View<'_> {
                     && versions.iter().any(is_reported)
             }
             LockAnswer::Locked(None, _) => false,
-            LockAnswer::Unlocked(_) | LockAnswer::Outdated => true,
+            LockAnswer::Unlocked(_) | LockAnswer::Outdated | LockAnswer::Busy => true,
         };
         let Self { reader, at, .. } = self;
         ensure!(
@@ -252,7 +252,7 @@ impl Model {
                             found.as_ref().map(|version| (Some(version.at), &version.value[..]));
                         newest.check(key, versions, found, false)?;
                     }
-                    LockAnswer::Ended { .. } | LockAnswer::Outdated => {}
+                    LockAnswer::Ended { .. } | LockAnswer::Outdated | LockAnswer::Busy => {}
                 }
                 // An entry of an index has no identity, so a reference may lock the next entry with its key (decision 1300).
                 let is_next_entry = body.read.index_ref.index != IndexId(0)
@@ -262,7 +262,8 @@ impl Model {
                 }
             }
         }
-        for key in &keys[..answers.len()] {
+        for (key, _) in keys.iter().zip(answers).filter(|(_, answer)| **answer != LockAnswer::Busy)
+        {
             self.promise(origin.0, Span::point(key.clone()), at, Some(txn.id));
         }
         Ok(())

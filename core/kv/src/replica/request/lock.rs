@@ -1,5 +1,6 @@
 //! The modes, waits and tokens of locks in requests.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -152,9 +153,23 @@ pub struct LockBody {
     pub target: LockTarget,
     /// The modes that the transaction has for the keys already. Empty if it has none.
     pub held: Vec<LockMode>,
+    /// For SKIP LOCKED: the request passes the busy keys at its start, and then locks at most this many.
+    pub after_busy: Option<NonZeroU16>,
 }
 
 impl LockBody {
+    /// Returns the request for keys that the transaction has not locked.
+    pub fn new(read: GetBody, target: LockTarget) -> Self {
+        Self { read, target, held: Vec::new(), after_busy: None }
+    }
+
+    /// Returns the request for up to `count` keys from a position. It does not wait.
+    pub fn part(&self, first: usize, count: usize) -> Self {
+        let keys = self.read.keys.iter().skip(first).take(count).cloned().collect();
+        let held = self.held.iter().skip(first).take(count).copied().collect();
+        Self { held, ..Self::new(GetBody { keys, wait: Wait::No, ..self.read }, self.target) }
+    }
+
     /// Returns the mode that the transaction had for the key at a position.
     pub fn held_mode(&self, at: usize) -> LockMode {
         self.held.get(at).copied().unwrap_or_default()
@@ -177,6 +192,8 @@ pub enum LockAnswer {
     },
     /// The row has changed and was fixed, or it has too many later versions.
     Outdated,
+    /// Another transaction has locked the row, and the request has passed it. See [`LockBody::after_busy`].
+    Busy,
 }
 
 impl LockAnswer {

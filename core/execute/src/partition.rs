@@ -3,7 +3,7 @@
 pub(crate) mod parts;
 
 pub use parts::access_in;
-pub(crate) use parts::{changed_in_use, holder, stores};
+pub(crate) use parts::{catalog_of_parts, changed_in_use, holder, stores};
 
 use crate::constraints;
 use shardforge_base::auth::privilege::{self, Rights};
@@ -29,7 +29,7 @@ pub(crate) async fn destination(
 ) -> Result<Rc<TableAccess>, SqlError> {
     let mut access = Rc::clone(access);
     let mut row = Cow::Borrowed(row);
-    let catalog = context.catalog()?;
+    let catalog = catalog_of_parts(&access.descriptor, context)?;
     while access.descriptor.has_parts() {
         let oid = match access.descriptor.routing() {
             Some(partitioning) => part_for(&access, partitioning, &row, context).await?,

@@ -24,6 +24,28 @@ pub fn access_in(catalog: &Catalog, table: &Rc<TableDescriptor>) -> Rc<TableAcce
     )
 }
 
+/// Returns the catalog in which a running statement finds the partitions of a table of its plan.
+///
+/// # Errors
+///
+/// [`changed_in_use`] if the table has other columns there. A wait or a routine can renew the catalog, but the rows keep the columns
+/// of the plan.
+pub(crate) fn catalog_of_parts(
+    planned: &TableDescriptor,
+    context: &ExecContext,
+) -> Result<Rc<Catalog>, SqlError> {
+    let catalog = context.catalog()?;
+    let has_other_columns = |newest: &Rc<TableDescriptor>| {
+        let [old, new] =
+            [planned, newest].map(|table| table.columns.iter().map(|column| column.id));
+        newest.version != planned.version && old.ne(new)
+    };
+    match catalog.table_by_oid(planned.oid).is_some_and(has_other_columns) {
+        true => Err(changed_in_use(context)),
+        false => Ok(catalog),
+    }
+}
+
 /// Returns the codec of the table that stores the row with a key. That is `access` itself, unless it has partitions.
 #[inline]
 pub(crate) fn holder(
@@ -34,7 +56,7 @@ pub(crate) fn holder(
     if !access.descriptor.has_parts() {
         return Ok(Rc::clone(access));
     }
-    let catalog = context.catalog()?;
+    let catalog = catalog_of_parts(&access.descriptor, context)?;
     let found = catalog.partition_tree(&access.descriptor).find(|partition| stores(partition, key));
     found.map(|partition| access_in(&catalog, partition)).ok_or_else(|| changed_in_use(context))
 }
@@ -44,7 +66,8 @@ pub(crate) fn stores(table: &TableDescriptor, key: &Key) -> bool {
     key.0.starts_with(&table.id.0.to_be_bytes())
 }
 
-/// The error for a partition that has ended during a statement. Another transaction can end it only if it has missed this node's locks.
+/// The error for a partition that has ended or got other columns during a statement. Another transaction can cause that only if it has
+/// missed this node's locks.
 pub(crate) fn changed_in_use(context: &ExecContext) -> SqlError {
     if !context.open.has_changed_catalog() {
         return TxnError::Serialization("a partition has changed after its lock was lost").into();

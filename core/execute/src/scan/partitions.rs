@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::{Scanner, reader_of};
 use crate::merge_sort::order;
-use crate::partition::{access_in, changed_in_use};
+use crate::partition::{access_in, catalog_of_parts, changed_in_use};
 use crate::row_id::OldRow;
 use crate::run::PlanState;
 use crate::run::bytes_of;
@@ -59,7 +59,7 @@ impl PartitionScanners {
     ) -> Result<Box<Self>, SqlError> {
         let mut scanners = Box::<Self>::default();
         let Some(planned) = &scan.partitions else {
-            let catalog = run.context.catalog()?;
+            let catalog = catalog_of_parts(table, &run.context)?;
             for part in table.scanned_oids().filter_map(|oid| catalog.table_by_oid(oid)) {
                 let converted = scan.for_part(table, part);
                 scanners.add_unplanned(
@@ -124,7 +124,7 @@ impl PartitionScanners {
 
         // Create a scanner for each of these partitions, on its copy of the index.
         let mut scanners = Box::<Self>::default();
-        let catalog = run.context.catalog()?;
+        let catalog = catalog_of_parts(whole, &run.context)?;
         for (oid, wanted) in by_part {
             let (part, at) = catalog
                 .table_by_oid(oid)

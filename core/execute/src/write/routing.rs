@@ -13,7 +13,6 @@ use shardforge_base::error::sqlstate;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::txn::types::WriteKind;
 use shardforge_parser::ast::TriggerKind;
-use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Datum;
@@ -60,24 +59,10 @@ impl Routing {
         })
     }
 
-    /// Whether the table has got other columns since the plan. The rows have the columns of the plan, but the partitions come from
-    /// `catalog`, which a wait can renew.
-    fn has_old_columns(&self, catalog: &Catalog) -> bool {
-        let planned = &self.table.descriptor;
-        catalog.table_by_oid(planned.oid).is_some_and(|newest| {
-            let [old, new] =
-                [planned, newest].map(|table| table.columns.iter().map(|column| column.id));
-            newest.version != planned.version && old.ne(new)
-        })
-    }
-
     /// Locks a partition that a row has reached, and the tables between it and the named one. Returns `false` if a wait has renewed
     /// the catalog. The transaction then holds one more lock, so repeated calls end.
     async fn lock(&mut self, part: &TableAccess, context: &ExecContext) -> Result<bool, SqlError> {
         let catalog = context.catalog()?;
-        if self.has_old_columns(&catalog) {
-            return Err(partition::changed_in_use(context));
-        }
         let below = catalog
             .ancestors(&part.descriptor)
             .take_while(|table| table.oid != self.table.descriptor.oid);

@@ -13,6 +13,7 @@ use shardforge_base::routing::IndexRef;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::ordered_locks::LockOutcome;
+use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -64,7 +65,11 @@ pub(super) async fn lack_rows(
     let mut all = Vec::with_capacity(rows.len());
     for rows in rows.chunks(KEYS_ASKED) {
         context.tick(rows.len()).await;
-        let found = exist(link, &link.cast_rows(rows, context), lock, context).await?;
+        let keys = link.cast_rows(rows, context);
+        let mut found = exist(link, &keys, lock, context).await?;
+        if lock == ReferenceLock::Waiting && found.contains(&false) {
+            Box::pin(find_repartitioned(link, &keys, &mut found, context)).await?;
+        }
         all.extend(rows.iter().zip(found).map(|(row, exists)| !exists && needs_row(row)));
     }
     Ok(all)
@@ -108,6 +113,37 @@ async fn exist(
         rows.iter().zip(exist).for_each(|(at, exists)| all[*at] = exists);
     }
     Ok(all)
+}
+
+/// Locks the referenced rows that the snapshot of REPEATABLE READ has in another partition than the present one, and marks them in `found`.
+/// That happens if a row has left the default partition for one that was attached later.
+async fn find_repartitioned(
+    link: &ForeignLink,
+    rows: &[Row],
+    found: &mut [bool],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    if context.open.isolation != Isolation::RepeatableRead || !link.parent.descriptor.has_parts() {
+        return Ok(());
+    }
+    let txn = &context.open.txn;
+    let catalog = context.catalog()?;
+    let snapshot = Rc::clone(&catalog).of_snapshot();
+    let Some(earlier) = link.with_parent_in(&snapshot) else { return Ok(()) };
+    for (row, is_found) in rows.chunks(1).zip(found).filter(|(_, is_found)| !**is_found) {
+        let Some(old) = earlier.parent_keys(row, &snapshot)?.pop() else { continue };
+        let Some(new) = link.parent_keys(row, &catalog)?.pop() else { continue };
+        if old.holder.descriptor.oid == new.holder.descriptor.oid {
+            continue;
+        }
+        let wait = context.facts.wait;
+        let old_rows = txn.get_routed(unfenced(old.index_ref), &old.keys, LockMode::None, wait);
+        if old_rows.await?.iter().any(Option::is_some) {
+            let _view = txn.view_newest().await?;
+            *is_found = exist(link, row, ReferenceLock::Waiting, context).await?[0];
+        }
+    }
+    Ok(())
 }
 
 /// Locks the free rows of the new references of several foreign keys in one round trip. The checks then need no request for them.

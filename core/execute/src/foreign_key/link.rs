@@ -179,6 +179,12 @@ impl ForeignLink {
         }
     }
 
+    /// Returns this link with the referenced table of an earlier catalog, if that has the referenced key.
+    pub(super) fn with_parent_in(&self, catalog: &Catalog) -> Option<Self> {
+        let parent = catalog.table_by_oid(self.key.table)?;
+        Self::new(catalog, &self.child.descriptor, &self.key, parent).ok()
+    }
+
     /// Returns both types at a position of the key and whether the cast must be exact, if the referring values need one.
     fn cast_at(&self, place: usize) -> Option<(&DataType, DataType, bool)> {
         let from = &self.child.descriptor.columns[self.child_columns[place]].ty;

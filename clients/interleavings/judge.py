@@ -7,6 +7,7 @@ from itertools import combinations
 from cases import DISCONNECTED, HANGS, WAITS, Case, Event, Step, has_deadlock, sqlstate
 from execute import CONFIRMATION, SETUP_STEP
 from layouts import ALTERNATIVES, DEFAULT, LOCK_ALTERNATIVES, Layout
+from wire import QueryFailed
 
 
 class InvalidCase(Exception):
@@ -211,7 +212,21 @@ def rewrite_of_referenced_table(mismatch, _postgres):
     return mismatch.symptom()[1] in ("waits", "40P01") and not referenced.isdisjoint(retyped)
 
 
-def phase_of_online_build(mismatch, _postgres):
+def has_locked_row(mismatch, postgres, table):
+    """Returns whether a row of a table is locked against FOR SHARE in PostgreSQL after the last step."""
+    if postgres is None:
+        return False
+    postgres.run(mismatch.case, DEFAULT, mismatch.expected)
+    try:
+        postgres.admin.query(f"set lock_timeout = '1s'; select from {table} for share nowait")
+    except QueryFailed as error:
+        return "55P03" in str(error)
+    finally:
+        postgres.admin.query("reset lock_timeout")
+    return False
+
+
+def phase_of_online_build(mismatch, postgres):
     """CREATE INDEX CONCURRENTLY waits for other sessions, and holds less meanwhile.
 
     ShardForge's build waits for locked rows, also for those that DO UPDATE has skipped, and first for transactions at REPEATABLE READ. Only
@@ -228,7 +243,9 @@ def phase_of_online_build(mismatch, _postgres):
         is_unique = any("unique" in sql for sql in running) and "repeatable read" in code
         return bool(running) and (wanted in ("waits", "55P03") or (is_unique and wanted == "23505"))
     if found == "waits":
-        return bool(re.search(r" for (no key )?update|do update set [^;]* where a\.|repeatable read", code))
+        only_locks = re.search(r" for (no key )?update|do update set [^;]* where a\.", code)
+        table = re.search(r"concurrently on (\w+)", builds[mismatch.session()])[1]
+        return "repeatable read" in code or bool(only_locks) and has_locked_row(mismatch, postgres, table)
     has_snapshot = "declare c cursor" in code or list(outcomes.values()).count(WAITS) > 1
     return wanted == "waits" and (has_snapshot or mismatch.code()[-1].startswith("rollback to"))
 

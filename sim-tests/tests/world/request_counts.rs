@@ -229,8 +229,8 @@ fn count(world: &mut World, node: NodeId, case: Case, waker: &Puppet) -> [u64; 2
 }
 
 /// Lets a node lead each shard.
-fn lead(world: &mut World, leader_of: impl Fn(ShardId) -> NodeId) {
-    for shard in (0..=SHARDS).map(ShardId) {
+fn lead(world: &mut World, shard_count: u32, leader_of: impl Fn(ShardId) -> NodeId) {
+    for shard in (0..=shard_count).map(ShardId) {
         let wanted = leader_of(shard);
         while world.leader_of(shard) != Some(wanted) {
             if let Some(leader) = world.leader_of(shard) {
@@ -250,10 +250,10 @@ fn count_all(cases: &[Case], machine: u32, is_spread: bool) -> Vec<[u64; 2]> {
     let world = &mut World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.net.network_faults.latency_us = 1;
     world.init();
-    lead(world, |_| NodeId::machine(1));
+    lead(world, SHARDS, |_| NodeId::machine(1));
     let session = Puppet::at(world, 1);
     SCHEMA.split(";\n").for_each(|sql| session.run(world, sql));
-    lead(world, |shard| NodeId::machine(if is_spread { 1 + shard.0 % 3 } else { 1 }));
+    lead(world, SHARDS, |shard| NodeId::machine(if is_spread { 1 + shard.0 % 3 } else { 1 }));
 
     let link = LinkCondition { one_way: ROUND_TRIP / 2, ..Default::default() };
     world.set_conditions(Conditions::uniform(&world.ids(), link, Default::default()));
@@ -317,12 +317,19 @@ fn transactions_need_the_recorded_round_trips_and_requests() {
 
 #[test]
 fn skip_locked_passes_many_busy_rows_with_few_round_trips() {
+    // Each further batch of the scan needs one round trip for its rows, and one for their locks.
+    assert_eq!([1, SHARDS].map(dequeue_trips), [[2, 7]; 2]);
+}
+
+/// Returns the round trips in which a node that does not lead takes the first job of a queue, and the one behind 25 busy jobs.
+fn dequeue_trips(shard_count: u32) -> [u64; 2] {
     let mut cluster = Cluster::of(3);
-    cluster.config.initial_shard_count = 1;
+    cluster.config.initial_shard_count = shard_count;
     cluster.config.tuning.sql.default_isolation = None;
     let world = &mut World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.net.network_faults.latency_us = 1;
     world.init();
+    lead(world, shard_count, |_| NodeId::machine(1));
     let [holder, waker] = [(); 2].map(|()| Puppet::at(world, 1));
     holder.run(world, "create table jobs (id int primary key)");
     holder.run(world, "insert into jobs select generate_series(1, 100)");
@@ -330,8 +337,7 @@ fn skip_locked_passes_many_busy_rows_with_few_round_trips() {
     world.set_conditions(Conditions::uniform(&world.ids(), link, Default::default()));
     world.run_for(Duration::from_secs(5));
 
-    let leaders = [SYSTEM_SHARD, ShardId(1)].map(|shard| world.leader_of(shard).unwrap());
-    let other = world.ids().into_iter().find(|node| !leaders.contains(node)).unwrap();
+    let other = NodeId::machine(2);
     let script = "select id from jobs order by id limit 1 for update skip locked;";
     let worker = Clients::start(world, other, Case { name: "worker", options: "", script }, 1);
     let trips = |world: &mut World| {
@@ -347,8 +353,7 @@ fn skip_locked_passes_many_busy_rows_with_few_round_trips() {
         holder.ask(world, "select count(*) from (select from jobs where id <= 25 for update) j"),
         "25"
     );
-    // Each further batch of the scan needs one request for its rows, and one for their locks.
-    assert_eq!([alone, trips(world)], [2, 7]);
+    [alone, trips(world)]
 }
 
 /// Returns the round trips and the requests in a line of the table.

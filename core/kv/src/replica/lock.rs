@@ -517,6 +517,11 @@ impl LockTable {
         !held_mode.covers(LockMode::NoKeyExclusive) && !entry.admits(txn, LockMode::Exclusive)
     }
 
+    /// Whether the holders of a key admit a transaction in a mode.
+    pub fn admits(&self, txn: TxnId, key: &Key, mode: LockMode) -> bool {
+        self.locks.get(key).is_none_or(|entry| entry.admits(txn, mode))
+    }
+
     /// Whether a transaction still holds the lock with this token.
     pub fn holds(&self, txn: TxnId, key: &Key, token: LockToken) -> bool {
         let holder = self.locks.get(key).and_then(|entry| entry.holder(txn));

@@ -5,8 +5,6 @@
 //! * A request waits only for its first key. It ends before any other key that is busy.
 //! * A key without [`LockAnswer::Locked`] keeps the mode that the transaction had before the request.
 
-use std::num::NonZeroU16;
-
 use super::error::ReplicaError;
 use super::lock::Acquired;
 use super::read::stored;
@@ -82,19 +80,41 @@ impl Replica {
         &self,
         term: u64,
         body: &LockBody,
-        count: NonZeroU16,
+        count: u16,
     ) -> Result<Vec<LockAnswer>, ReplicaError> {
         let mut answers = Vec::new();
         for first in 0..body.read.keys.len() {
-            match self.lock_in_order(term, &body.part(first, count.get().into())).await {
-                Err(ReplicaError::LockTimeout) => answers.push(LockAnswer::Busy),
-                locked => {
-                    answers.extend(locked?);
-                    break;
-                }
+            if let Some(locked) = self.lock_unless_busy(term, body, first, count).await? {
+                answers.extend(locked);
+                break;
             }
+            answers.push(LockAnswer::Busy);
         }
         Ok(answers)
+    }
+
+    /// Locks up to `count` keys from a position without a wait. Returns `None` if the first of them is busy.
+    async fn lock_unless_busy(
+        &self,
+        term: u64,
+        body: &LockBody,
+        first: usize,
+        count: u16,
+    ) -> Result<Option<Vec<LockAnswer>>, ReplicaError> {
+        if 0 < count {
+            return match self.lock_in_order(term, &body.part(first, count.into())).await {
+                Err(ReplicaError::LockTimeout) => Ok(None),
+                answers => answers.map(Some),
+            };
+        }
+        // The holder of an intent may have been acknowledged. Only a request for the lock waits for its release.
+        let key = &body.read.keys[first];
+        let is_held = || {
+            !self.leader.borrow().locks.admits(body.read.txn.id, key, body.read.lock)
+                && self.intent(|all| all.on([key].into_iter(), Timestamp::MAX)).is_none()
+        };
+        let is_busy = is_held() && self.answer_for_busy(term, body, key, false).await?.is_none();
+        Ok((!is_busy).then(Vec::new))
     }
 
     /// As [`Self::lock_in_order`] for one cached row that has not changed, and is free or needs no wait. Returns `None` in all other cases.
@@ -103,7 +123,7 @@ impl Replica {
         term: u64,
         body: &LockBody,
     ) -> Option<Result<ShardResponse, ReplicaError>> {
-        let [key] = body.read.keys.as_slice() else { return None };
+        let ([key], None) = (body.read.keys.as_slice(), body.after_busy) else { return None };
         let version = self.cached_for(&body.read, key)?;
         let is_plain = match body.target {
             LockTarget::Key => true,

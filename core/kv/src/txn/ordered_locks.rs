@@ -5,9 +5,8 @@
 //! * While a transaction waits for a key, it has no new lock of a later key of the same call.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU16;
 
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::{LocalBoxFuture, join, join_all};
 
 use super::command::ReadPoint;
 use super::error::TxnError;
@@ -92,7 +91,7 @@ struct Group {
     shard: ShardId,
     places: Vec<usize>,
     /// See [`LockBody::after_busy`].
-    after_busy: Option<NonZeroU16>,
+    after_busy: Option<u16>,
 }
 
 /// Locks to give back, each with the mode that remains.
@@ -159,11 +158,12 @@ impl Transaction {
     /// Passes the busy rows at the start of `locks`, and locks up to `count` rows behind them as [`Self::lock_free_rows`] does.
     /// Returns the number of passed rows, and the outcomes of the next ones. Together they cover at least one row.
     ///
-    /// One request covers the first rows that are in one shard. Requests to other shards would lock rows that are not needed.
+    /// Only the first rows that are in one shard can get locks, because the others may not be needed. Their shards report in the same
+    /// round trip which of them are busy.
     ///
     /// # Errors
     ///
-    /// [`TxnError`] if a shard does not answer.
+    /// [`TxnError`] if the shard of the first row does not answer.
     pub async fn lock_after_busy(
         &self,
         locks: &[KeyLock],
@@ -172,31 +172,48 @@ impl Transaction {
     ) -> Result<(usize, Vec<LockOutcome>), TxnError> {
         rerouted(async || {
             let point = self.checked_point(command).await?;
-            let Some(mut group) = self.leading_group(locks, command) else {
-                let outcomes =
-                    self.lock_free_rows(&locks[..count.min(locks.len())], command).await?;
+            let (own_outcomes, groups) = self.group_locks(locks, command);
+            let unwritten = own_outcomes.iter().take_while(|own| own.is_none()).count();
+            let Some(mut first) = groups.into_iter().next().filter(|_| 0 < unwritten) else {
+                let outcomes = self.lock_free_rows(&locks[..1], command).await?;
                 return Ok((usize::from(outcomes.is_empty()), outcomes));
             };
-            group.after_busy = NonZeroU16::new(count.try_into().unwrap_or(u16::MAX));
-            let answers = self.ask_group(locks, &group, point, LockWait::No).await?;
+            let leading = (0..unwritten).zip(&first.places).take_while(|(at, place)| at == *place);
+            let leading = leading.count();
+            first.places.truncate(leading);
+            first.after_busy = Some(count.clamp(1, u16::MAX.into()) as u16);
+
+            let asked = self.ask_group(locks, &first, point, LockWait::No);
+            let later = self.count_busy(&locks[leading..unwritten], point, command);
+            let (answers, later_count) = join(asked, later).await;
+            let answers = answers?;
             let busy_count =
                 answers.iter().take_while(|answer| **answer == LockAnswer::Busy).count();
+            if busy_count == leading {
+                return Ok((busy_count + later_count, Vec::new()));
+            }
             let rest = locks.iter().zip(answers).skip(busy_count);
-            let outcomes = rest.map(|(lock, answer)| self.note_answer(group.shard, lock, answer));
+            let outcomes = rest.map(|(lock, answer)| self.note_answer(first.shard, lock, answer));
             Ok((busy_count, outcomes.collect::<Result<_, _>>()?))
         })
         .await
     }
 
-    /// Returns the first locks that one request can take, if there are several. The transaction has written none of their keys.
-    fn leading_group(&self, locks: &[KeyLock], command: CommandNumber) -> Option<Group> {
-        let (own_outcomes, groups) = self.group_locks(locks, command);
-        let mut group = groups.into_iter().next()?;
-        let is_leading =
-            |(at, place): &(usize, &usize)| at == *place && own_outcomes[*at].is_none();
-        let count = group.places.iter().enumerate().take_while(is_leading).count();
-        group.places.truncate(count);
-        (1 < count).then_some(group)
+    /// Returns the number of busy rows at the start of `locks`, and locks none. The rows of a shard that fails count as free.
+    async fn count_busy(
+        &self,
+        locks: &[KeyLock],
+        point: ReadPoint,
+        command: CommandNumber,
+    ) -> usize {
+        let (_, mut groups) = self.group_locks(locks, command);
+        groups.iter_mut().for_each(|group| group.after_busy = Some(0));
+        let asked = groups.iter().map(|group| self.ask_group(locks, group, point, LockWait::No));
+        let results = groups.iter().zip(join_all(asked).await);
+        let first_free = results.filter_map(|(group, answers)| {
+            group.places.get(answers.map_or(0, |answers| answers.len())).copied()
+        });
+        first_free.min().unwrap_or(locks.len())
     }
 
     /// Takes locks of [`KeyLock::of_key`] in their order, and returns the newest rows. Free ones need one round trip for all shards.
@@ -353,8 +370,9 @@ impl Transaction {
                 self.ask_waiting(group.shard, first.mode, wait, body).await?
             }
         };
+        let count_min = usize::from(group.after_busy != Some(0));
         match response {
-            ShardResponse::Locks(answers) if (1..=keys.len()).contains(&answers.len()) => {
+            ShardResponse::Locks(answers) if (count_min..=keys.len()).contains(&answers.len()) => {
                 Ok(answers)
             }
             other => Err(unexpected(&other)),

@@ -538,7 +538,8 @@ impl Transaction {
         let mut reported = None;
         let mut passes_fence = false;
         let mut has_waited = false;
-        let _waiting = (lock != LockMode::None).then(|| self.begin_wait(shard));
+        let may_wait = lock != LockMode::None && wait != LockWait::No;
+        let _waiting = may_wait.then(|| self.begin_wait(shard));
 
         // Wait in slices. After each one, report the wait for deadlock detection across shards.
         let result = loop {

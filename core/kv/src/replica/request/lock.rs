@@ -1,6 +1,5 @@
 //! The modes, waits and tokens of locks in requests.
 
-use std::num::NonZeroU16;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -153,8 +152,8 @@ pub struct LockBody {
     pub target: LockTarget,
     /// The modes that the transaction has for the keys already. Empty if it has none.
     pub held: Vec<LockMode>,
-    /// For SKIP LOCKED: the request passes the busy keys at its start, and then locks at most this many.
-    pub after_busy: Option<NonZeroU16>,
+    /// For SKIP LOCKED: the request passes the busy keys at its start, and then locks at most this many. With 0 it may have no answer.
+    pub after_busy: Option<u16>,
 }
 
 impl LockBody {

@@ -38,7 +38,9 @@ def draw_transaction(draw, forms, is_repeatable):
     """Returns a transaction block, or statements that commit on their own."""
     rng = draw.rng
     if chance(rng, 0.02):
-        return [draw_online_build(draw)]
+        # Tools for migrations guard their statements with an advisory lock.
+        guard = ["select pg_advisory_lock(1)", "select pg_advisory_unlock(1)"] if chance(rng, 0.3) else []
+        return [*guard[:1], draw_online_build(draw), *guard[1:]]
     if chance(rng, 0.2):
         return rng.choice([form for form in forms if form not in NEED_BLOCK] or [update])(draw)
     statements = ["begin isolation level repeatable read" if is_repeatable else "begin"]

@@ -15,7 +15,7 @@ use crate::run::{Completion, Request};
 use crate::session::Session;
 use crate::transaction::Block;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::{ErrorCause, SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::time::Wall;
 use shardforge_ddl::common::job_attempts::JobId;
@@ -194,6 +194,14 @@ impl Session {
         }
     }
 
+    /// Treats a deadlock through the session's advisory locks like a raised error, which ends a job. Each attempt would meet it again.
+    fn mark_lasting_deadlock(&self, error: SqlError) -> SqlError {
+        let holder = self.activity.advisory.holder();
+        let is_lasting = matches!(&error.cause, Some(ErrorCause::Deadlock(cycle))
+            if cycle.0.iter().any(|wait| Some(wait.blocker) == holder));
+        error.with(|fields| fields.is_raised |= is_lasting)
+    }
+
     /// Runs work in a transaction of its own, after a pause. It may run again although it has committed.
     async fn job_step<T>(
         &mut self,
@@ -225,6 +233,7 @@ impl Session {
                 failed => failed,
             };
             self.transactions.abort(&services, Block::Idle).await;
+            let result = result.map_err(|error| self.mark_lasting_deadlock(error));
             // Retry only after an error of class 40 or a lack of resources, and not if a routine raised the error.
             (attempts, pause) = (attempts + 1, knob::build_retry_pause());
             if knob::build_attempts_max() <= attempts

@@ -1,6 +1,7 @@
 //! Tests of the strengths of row locks, of LOCK TABLE, and of the views and messages that show locks.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use shardforge_core::sql::protocol::ClientRequest;
 
@@ -238,6 +239,30 @@ fn a_deadlock_names_its_processes() {
     let detail = "ERROR 40P01: deadlock detected\nDETAIL Process ";
     assert!(answer.contains(detail), "{answer}");
     assert_eq!(answer.matches("; blocked by process ").count(), 2, "{answer}");
+}
+
+#[test]
+fn a_deadlock_names_the_advisory_lock_that_its_victim_has_waited_for() {
+    let (mut world, one, two, _) = world();
+    world.query(&one, "begin; select pg_advisory_lock(7)");
+    world.query(&two, "begin; lock t");
+    send_waiting(&mut world, &one, "table t");
+    let answer = world.query(&two, "select pg_advisory_lock(7)");
+    for lock in ["an advisory lock", "a row or table lock"] {
+        assert_eq!(answer.matches(&format!(" waits for {lock}; ")).count(), 1, "{answer}");
+    }
+}
+
+#[test]
+fn an_index_build_fails_if_the_holder_of_a_row_waits_for_its_advisory_lock() {
+    let (mut world, one, two, _) = world();
+    world.query(&one, "select pg_advisory_lock(7)");
+    world.query(&two, "begin isolation level read committed; select from t where a = 1 for update");
+    send_waiting(&mut world, &two, "select pg_advisory_lock(7)");
+    let mut answer = world.query(&one, "create index concurrently on t (b)");
+    world.advance(Duration::from_secs(1));
+    answer += &new_replies(&mut world, &one);
+    assert!(answer.starts_with("ERROR 40P01") && !answer.contains("continues"), "{answer}");
 }
 
 #[test]

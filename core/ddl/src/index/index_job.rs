@@ -335,7 +335,7 @@ impl IndexJob {
     }
 }
 
-/// Looks once for the transactions that may use a descriptor from before a phase.
+/// Looks once for the transactions that may use a descriptor from before a phase. Fails with 40P01 if one of them waits for this session.
 async fn older_transactions(
     step: Step,
     table: TableId,
@@ -355,15 +355,19 @@ async fn older_transactions(
         Step::Wait(older, since) => (older, since),
         _ => (open().map(|(process, transaction)| (process, transaction.number)).collect(), now),
     };
-    if !open().any(|(process, transaction)| {
-        older.binary_search(&(process, transaction.number)).is_ok()
+    let blocking = open().filter(|(process, transaction)| {
+        older.binary_search(&(*process, transaction.number)).is_ok()
             && (transaction.delays_build(table, phase)
                 || referring.iter().any(|referring_table| {
                     transaction.delays_build(referring_table.table, BuildPhase::WriteOnly)
                 }))
-    }) {
+    });
+    let blockers = Vec::from_iter(blocking.map(|(_, transaction)| transaction.waiter));
+    if blockers.is_empty() {
         return Ok(Step::Fence);
     }
+    let ids = blockers.into_iter().flatten().map(|(id, _)| id).collect();
+    context.open.txn.report_awaited(ids).await?;
     match context.facts.wait {
         LockWait::Timeout(patience) if patience <= now.since(since) => {
             Err(TxnError::LockTimeout.into())
@@ -380,7 +384,7 @@ async fn fill_batch(
     rows_max: usize,
     context: &ExecContext,
 ) -> Result<(usize, Option<Span>), SqlError> {
-    // The job never waits while it has a lock, so it is no part of a deadlock.
+    // The job never waits while it has the lock of a row.
     let txn = &context.open.txn;
     let wait = if rows_max == 1 { LockWait::Forever } else { LockWait::No };
     let batch = txn

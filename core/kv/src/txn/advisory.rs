@@ -230,9 +230,9 @@ impl AdvisoryLocks {
         self.awaited.borrow().is_some()
     }
 
-    /// Returns the holder of the session's locks if the session waits for one.
-    pub fn waiting_holder(&self) -> Option<TxnId> {
-        self.holder.get().filter(|_| self.is_waiting())
+    /// Returns the id under which the session has held or awaited locks, also if it has none now.
+    pub fn last_holder(&self) -> Option<TxnId> {
+        self.holder.get()
     }
 
     /// Returns the locks that the session holds, and the one it waits for. The last value is `false` for that one.

@@ -206,6 +206,29 @@ impl Transaction {
         }
     }
 
+    /// Reports that the session waits for the end of these transactions, which it has just found open. The report ends with this
+    /// transaction, which must hold no locks. So only the session's advisory locks can close a cycle, and without them nothing is sent.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Deadlock`] if one of the transactions waits for the session, and this one must end.
+    pub async fn report_awaited(&self, blockers: Vec<TxnId>) -> Result<(), TxnError> {
+        if self.session.get().is_none() {
+            return Ok(());
+        }
+        self.timestamp().await?;
+        self.link_session().await?;
+        match self.name_blockers(SYSTEM_SHARD, blockers).await {
+            Err(TxnError::Deadlock(mut cycle)) => {
+                // No shard can confirm this wait, and the caller has just seen it.
+                let own = cycle.0.iter_mut().filter(|edge| edge.waiter == self.id);
+                own.for_each(|edge| edge.report = None);
+                self.confirm_deadlock(cycle).await
+            }
+            result => result,
+        }
+    }
+
     /// Sends the report of a wait in `shard`. An empty list withdraws it.
     pub(super) async fn name_blockers(
         &self,

@@ -281,14 +281,12 @@ impl Services {
         }
     }
 
-    /// Returns the ids under which the sessions of this cell have locks, each with its process and whether that awaits an advisory lock.
+    /// Returns the ids under which the sessions of this cell have locks, each with its process and whether it is for advisory locks.
     async fn lock_holders(self: Rc<Self>) -> Vec<(TxnId, u32, bool)> {
         let mut all = Vec::new();
         for (process, ClientInfo { activity, .. }) in &*self.clients.borrow() {
-            let txn = activity.transaction().map(|open| open.txn.id());
-            let advisory = &activity.advisory;
-            let ids = [txn, advisory.holder().or(advisory.waiting_holder())].into_iter().flatten();
-            all.extend(ids.map(|id| (id, *process, advisory.is_waiting())));
+            all.extend(activity.transaction().map(|open| (open.txn.id(), *process, false)));
+            all.extend(activity.advisory.last_holder().map(|id| (id, *process, true)));
         }
         all
     }

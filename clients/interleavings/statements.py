@@ -141,7 +141,10 @@ class Statements:
                 return query + self.row_lock()
             return f"select id, v from {self.relation(table)} where {where}{self.row_lock()}"
         query = self.ordered_query(table, "note(id), v" if chance(self.rng, 0.15) else "id, v")
-        return query + self.optional(0.3, f" limit {self.rng.choice((1, 2))}") + self.row_lock()
+        limit = self.optional(0.3, f" limit {self.rng.choice((1, 2))}")
+        if limit and chance(self.rng, 0.3):
+            return f"with wanted as ({query}{self.row_lock()}) select * from wanted{limit}"
+        return query + limit + self.row_lock()
 
     def insert(self):
         table = self.table()

@@ -49,7 +49,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Expand { input, calls, ordinality } => {
             Box::new(ExpandOp::new(build(input), calls.clone(), *ordinality))
         }
-        PhysicalPlan::CteScan { number, .. } => Box::new(CteOp::new(*number)),
+        PhysicalPlan::CteScan { number, .. } => Box::new(CteOp::new(*number, build)),
         PhysicalPlan::Filter { input, predicate } => selection(build(input), predicate.clone()),
         PhysicalPlan::Project { input, exprs } => projection(build(input), exprs.clone()),
         PhysicalPlan::Apply { input, subqueries } => {
@@ -302,10 +302,11 @@ fn top_rows(
 /// An operator computes a whole batch at once. That would call volatile functions and run subqueries for rows that are
 /// never read. So such an operator gets its input in batches of one row.
 pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
-    if !has_effects(plan) {
-        return build(plan);
-    }
-    let single = |input: &PhysicalPlan| one_by_one(build_lazy(input));
+    // An operator without effects may still read a common table expression that has some.
+    let single = |input: &PhysicalPlan| match has_effects(plan) {
+        true => one_by_one(build_lazy(input)),
+        false => build_lazy(input),
+    };
     match plan {
         PhysicalPlan::Project { input, exprs } => projection(single(input), exprs.clone()),
         PhysicalPlan::Filter { input, predicate } => selection(single(input), predicate.clone()),
@@ -321,7 +322,19 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
             selection(single(&rows), filter.clone())
         }
         PhysicalPlan::Counted { input, actual } => counted(build_lazy(input), actual.clone()),
-        PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build_lazy)),
+        PhysicalPlan::Append { inputs } if has_effects(plan) || !plan.reads_blocks() => {
+            appended(inputs.iter().map(build_lazy))
+        }
+        // MATERIALIZED and OFFSET alone have this form.
+        PhysicalPlan::Limit { input, limit: None, offset, ties: None, .. } => {
+            let input = build_lazy(input);
+            let offset = offset.clone();
+            Box::new(LimitOp { input, limit: None, offset, left: None, ties: None, last: None })
+        }
+        PhysicalPlan::CteScan { number, .. } => Box::new(CteOp::new(*number, build_lazy)),
+        PhysicalPlan::Renew { input, ctes } => {
+            Box::new(RenewOp::new(build_lazy(input), ctes.clone()))
+        }
         PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, Some(RowCount::default()))),
         _ => build(plan), // has no effects
     }

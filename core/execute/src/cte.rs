@@ -1,16 +1,20 @@
 //! Computes common table expressions when a reader needs them, and keeps their rows for other readers.
 
-use crate::build::build;
 use crate::dml;
-use crate::operator::Operator;
+use crate::operator::{BoxOperator, Operator};
 use crate::run::{Pending, PlanState, StackChecked};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::plan::PhysicalPlan;
 use shardforge_value::datum::Row;
 
+/// Creates the operator of an expression. The first reader chooses it, by whether it may stop early.
+type Builder = fn(&PhysicalPlan) -> BoxOperator;
+
 impl PlanState {
-    /// Returns a batch of a common table expression, or `None` after the last one. Computes it if no reader has needed
+    /// Returns a reader's next batch of a common table expression, or `None` after the last one. Computes it if no reader has needed
     /// it before.
-    async fn cte_batch(&self, number: usize, at: usize) -> Result<Option<Vec<Row>>, SqlError> {
+    async fn cte_batch(&self, reader: &CteOp) -> Result<Option<Vec<Row>>, SqlError> {
+        let CteOp { number, at, build } = *reader;
         loop {
             // Compute further batches until the requested one is stored, or the expression has ended.
             let known = self.ctes.all.borrow().get(number).and_then(|cte| cte.batches.batch(at));
@@ -90,18 +94,19 @@ fn no_plan() -> SqlError {
 pub(crate) struct CteOp {
     number: usize,
     at: usize,
+    build: Builder,
 }
 
 impl CteOp {
-    pub(crate) fn new(number: usize) -> Self {
-        Self { number, at: 0 }
+    pub(crate) fn new(number: usize, build: Builder) -> Self {
+        Self { number, at: 0, build }
     }
 }
 
 impl Operator for CteOp {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
-            let batch = run.cte_batch(self.number, self.at).await?;
+            let batch = run.cte_batch(self).await?;
             self.at += usize::from(batch.is_some());
             Ok(batch)
         })

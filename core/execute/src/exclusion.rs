@@ -164,7 +164,7 @@ pub(crate) async fn check_in_order(
         }
         // A duplicate of a unique key comes first.
         txn.check_buffered_inserts().await.map_err(|error| context.write_error(error))?;
-        let remains = remains_after_wait(access, index, &obstacle, context).await?;
+        let (remains, _) = remains_after_wait(access, index, &obstacle, context).await?;
         if let Some(error) = error.filter(|_| remains) {
             return Err(error);
         }
@@ -282,30 +282,30 @@ fn group_hash(group: &[Datum]) -> u16 {
     hash16(&group[..group.len().min(1)])
 }
 
-/// Waits for the writer of an obstacle. Returns whether it is a stored entry that still exists.
+/// Waits for the writer of an obstacle. Returns whether it is a stored entry that still exists, and the newest version of its row.
 async fn remains_after_wait(
     access: &TableAccess,
     index: &IndexDescriptor,
     obstacle: &Obstacle,
     context: &ExecContext,
-) -> Result<bool, SqlError> {
+) -> Result<(bool, Option<Found>), SqlError> {
     let txn = &context.open.txn;
     let wait = context.facts.wait;
     match obstacle {
         Obstacle::Claimed(key, hash) => {
             txn.await_writer(access.index_ref(index.id), Route::Hash(*hash), key.clone(), wait)
                 .await?;
-            Ok(false)
+            Ok((false, None))
         }
         Obstacle::Stored((values, row)) => {
             let (key, hash) = access.routed(vec![access.row_key_of_entry(row)])?.swap_remove(0);
-            txn.await_writer(access.rows(), Route::Hash(hash), key, wait).await?;
+            let newest = txn.await_writer(access.rows(), Route::Hash(hash), key, wait).await?;
             let entry =
                 Span::prefix([&access.index_prefix(index, values), &row[..]].concat().into());
             let group = &values[..group_width(index)];
             let entry = request(access, index, group, entry);
             let found = scan_group(group, entry, &Neighbours::default(), context).await?;
-            Ok(!found.rows.is_empty())
+            Ok((!found.rows.is_empty(), newest))
         }
     }
 }
@@ -315,7 +315,7 @@ async fn remains_after_wait(
 ///
 /// # Errors
 ///
-/// 40001 above READ COMMITTED, if the snapshot lacks that entry.
+/// 40001 above READ COMMITTED, if the snapshot lacks that entry. At REPEATABLE READ also if its row has changed since.
 pub(crate) async fn is_excluded(
     access: &TableAccess,
     index: &IndexDescriptor,
@@ -338,11 +338,15 @@ pub(crate) async fn is_excluded(
         };
     let Some(obstacle) = obstacle else { return Ok(Some(false)) };
     txn.unlock(std::mem::take(locks)).await;
-    let remains = remains_after_wait(access, index, &obstacle, context).await?;
+    let (remains, newest) = remains_after_wait(access, index, &obstacle, context).await?;
     let (true, Obstacle::Stored((old, _))) = (remains, obstacle) else { return Ok(None) };
+    let has_changed = context.open.isolation == Isolation::RepeatableRead
+        && newest.is_some_and(|row| !row.is_own() && Some(txn.read_timestamp()) < row.version);
     // The commit validates this read, unlike those of the newest entries.
     let again = request(access, index, &old, Span::prefix(access.index_prefix(index, &old).into()));
-    if context.open.isolation != Isolation::ReadCommitted && txn.scan(again).await?.rows.is_empty()
+    if has_changed
+        || context.open.isolation != Isolation::ReadCommitted
+            && txn.scan(again).await?.rows.is_empty()
     {
         return Err(TxnError::Serialization("a conflicting row is newer than the snapshot").into());
     }

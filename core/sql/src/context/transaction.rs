@@ -514,16 +514,28 @@ impl OpenTransaction {
     }
 
     async fn write_and_commit(&self, services: &Services) -> Result<(), TxnError> {
-        for sequence in self.restarted.take().into_values() {
-            if let Err(failure) = sequence.write(&self.txn).await {
-                self.roll_back().await;
-                return Err(failure);
-            }
+        if !self.restarted.borrow().is_empty()
+            && let Err(failure) = Box::pin(self.write_restarted()).await
+        {
+            self.roll_back().await;
+            return Err(failure);
         }
         if self.changed_catalog.get() && services.source.is_oracle_on_peer() {
             return Box::pin(self.commit_definitions(services)).await;
         }
         self.txn.commit().await.map(|_| ())
+    }
+
+    /// Writes the positions of the restarted sequences. A position is no part of a snapshot, so REPEATABLE READ replaces the newest one.
+    async fn write_restarted(&self) -> Result<(), TxnError> {
+        let _view = match self.isolation {
+            Isolation::RepeatableRead => Some(self.txn.view_newest().await?),
+            Isolation::ReadCommitted | Isolation::Serializable => None,
+        };
+        for sequence in self.restarted.take().into_values() {
+            sequence.write(&self.txn).await?;
+        }
+        Ok(())
     }
 
     /// Commits, and caches the new catalog. The next statement then needs no request for it.

@@ -19,7 +19,8 @@ const INTRODUCTION: &str = "# System views
 The second column states where the rows of a view come from. An empty view is the true answer, and a **missing** one is a gap.
 
 A test creates each kind of object and reads all views. The third column lists the columns that are NULL, zero, false or empty in all of its rows.
-The server never sets many of these. Others need a wait for a lock, or a client with a name and an address. [SQL](sql.md) and [Statistics, logs and traces](../operations/monitoring.md) describe the other differences.
+The server never sets many of these. Others need a wait for a lock, or a client with a name and an address.
+[SQL](sql.md) and [Statistics, logs and traces](../operations/monitoring.md) describe the other differences.
 ";
 
 /// Creates the objects that `every_feature.slt` lacks.

@@ -173,7 +173,7 @@ impl Transaction {
         rerouted(async || {
             let point = self.checked_point(command).await?;
             let (own_outcomes, groups) = self.group_locks(locks, command);
-            let unwritten = own_outcomes.iter().take_while(|own| own.is_none()).count();
+            let unwritten = own_outcomes.iter().take_while(|outcome| outcome.is_none()).count();
             let Some(mut first) = groups.into_iter().next().filter(|_| 0 < unwritten) else {
                 let outcomes = self.lock_free_rows(&locks[..1], command).await?;
                 return Ok((usize::from(outcomes.is_empty()), outcomes));

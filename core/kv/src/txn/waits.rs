@@ -221,8 +221,8 @@ impl Transaction {
         match self.name_blockers(SYSTEM_SHARD, blockers).await {
             Err(TxnError::Deadlock(mut cycle)) => {
                 // No shard can confirm this wait, and the caller has just seen it.
-                let own = cycle.0.iter_mut().filter(|edge| edge.waiter == self.id);
-                own.for_each(|edge| edge.report = None);
+                let own_edges = cycle.0.iter_mut().filter(|edge| edge.waiter == self.id);
+                own_edges.for_each(|edge| edge.report = None);
                 self.confirm_deadlock(cycle).await
             }
             result => result,

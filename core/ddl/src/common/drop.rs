@@ -102,7 +102,6 @@ async fn lock_named(
         for oid in table.bounding_table().into_iter().chain([table.oid]) {
             lock::table(context, oid).await?;
         }
-        check_no_cursor(context, table, "DROP TABLE")?;
     }
     let now = context.open.catalog().await?;
     let database = context.facts.database.oid;

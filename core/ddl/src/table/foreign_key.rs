@@ -133,6 +133,18 @@ pub(crate) async fn fence_referring(context: &ExecContext) -> Result<(), SqlErro
     raise_all(all.into_iter().collect(), 0, None, context).await
 }
 
+/// Waits for the writers of the tables that refer to a table, and excludes later ones. They would wait for its partitions with locked keys.
+pub(crate) async fn lock_referring(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let tables = referring(&catalog, oid, None).into_iter();
+    let tables = tables.filter_map(|oid| catalog.table_by_oid(oid));
+    for table in tables.filter(|table| !context.open.is_new(table.id)) {
+        let mode = TableLockMode::ShareRowExclusive;
+        context.open.txn.take_table_lock(table.id, mode, context.facts.wait).await?;
+    }
+    Ok(())
+}
+
 /// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
 pub(crate) fn note_moved_keys(old: &TableDescriptor, new: &TableDescriptor, context: &ExecContext) {
     let is_gone =

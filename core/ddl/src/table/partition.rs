@@ -49,7 +49,7 @@ pub(super) async fn lock_in(
     })
 }
 
-/// Locks the default partition of a table that loses another one, because its bound widens.
+/// Locks the default partition of a table that gets or loses another one, because its bound changes.
 pub(crate) async fn lock_default(table: u32, context: &ExecContext) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| {
         let routing = catalog.table_by_oid(table).and_then(|table| table.routing());
@@ -79,6 +79,7 @@ pub(crate) async fn attach_named(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let parent = lock::named_table_in(context, table, PARENT_MODE).await?.value;
+    lock_default(parent.oid, context).await?;
     let part = lock::named_table(context, name).await?.value;
     attach([parent.oid, part.oid], bound, context).await
 }
@@ -107,6 +108,7 @@ pub(crate) async fn attach(
     for oid in parent.foreign_keys.iter().map(|key| key.table).chain(default).chain([table.oid]) {
         foreign_key::raise_versions(oid, 0, context).await?;
     }
+    foreign_key::lock_referring(parent.oid, context).await?;
     link(parent.oid, table.oid, bound, context).await?;
     check_rows(
         table.oid,

@@ -143,7 +143,8 @@ class Statements:
         query = self.ordered_query(table, "note(id), v" if chance(self.rng, 0.15) else "id, v")
         limit = self.optional(0.3, f" limit {self.rng.choice((1, 2))}")
         if limit and chance(self.rng, 0.3):
-            return f"with wanted as ({query}{self.row_lock()}) select * from wanted{limit}"
+            join = self.optional(0.4, ", lateral (select wanted.v offset 0) same")
+            return f"with wanted as ({query}{self.row_lock()}) select * from wanted{join}{limit}"
         return query + limit + self.row_lock()
 
     def insert(self):

@@ -55,9 +55,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Apply { input, subqueries } => {
             Box::new(ApplyOp::new(build(input), subqueries))
         }
-        PhysicalPlan::NestedLoop { kind, left, right, on, lateral, memoizes } => {
-            join_without_keys(*kind, [left, right], on.clone(), lateral, *memoizes)
-        }
+        PhysicalPlan::NestedLoop { .. } => join_without_keys(plan, false),
         PhysicalPlan::HashJoin { .. } => join_by_keys(plan, None),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
             let grouping = Grouping { keys, aggregates, sets, is_parallel: input.reads_blocks() };
@@ -217,20 +215,26 @@ fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOp
     }
 }
 
-/// Creates the operator for a `NestedLoop` node. `lateral` has the parameters of the right side, with their values over the left row.
-/// With `memoizes`, the rows of the right side are reused for equal parameters.
-fn join_without_keys(
-    kind: JoinType,
-    [left, right]: [&PhysicalPlan; 2],
-    on: Option<Expr>,
-    lateral: &[(usize, Expr)],
-    memoizes: bool,
-) -> BoxOperator {
+/// Creates the operator for a `NestedLoop` node. With `may_stop`, only its first rows may be read.
+fn join_without_keys(plan: &PhysicalPlan, may_stop: bool) -> BoxOperator {
+    let PhysicalPlan::NestedLoop { kind, left, right, on, lateral, memoizes } = plan else {
+        unreachable!("only a nested loop has no keys")
+    };
+    let outer = if may_stop { build_lazy(left) } else { build(left) };
     if !lateral.is_empty() {
-        let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
-        return Box::new(LateralOp::new(shape, build(left), right.clone(), on, lateral, memoizes));
+        let shape = Shape { kind: *kind, left_width: left.width(), right_width: right.width() };
+        let join = LateralOp::new(
+            shape,
+            outer,
+            PhysicalPlan::clone(right),
+            on.clone(),
+            lateral,
+            *memoizes,
+        );
+        return Box::new(if may_stop && has_effects(right) { join.row_by_row() } else { join });
     }
-    let mut join = join_inputs(kind, [left, right], None, [&[], &[]], on);
+    let operators = Some([outer, build(right)]);
+    let mut join = join_inputs(*kind, [left, right], operators, [&[], &[]], on.clone());
     // The rows of column blocks stay on the workers.
     if join.left.as_pipeline().is_some() && left.reads_blocks() {
         return hash_join(join, JoinMethod::HashRight);
@@ -335,6 +339,11 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Renew { input, ctes } => {
             Box::new(RenewOp::new(build_lazy(input), ctes.clone()))
         }
+        PhysicalPlan::NestedLoop { .. } => join_without_keys(plan, true),
+        // The other joins may read a whole input first, as PostgreSQL's do.
+        PhysicalPlan::HashJoin { left, right, lookup: Some(_), .. } => {
+            join_by_keys(plan, Some([build_lazy(left), build(right)]))
+        }
         PhysicalPlan::Lock { .. } => Box::new(LockOp::new(plan, Some(RowCount::default()))),
         _ => build(plan), // has no effects
     }
@@ -366,7 +375,12 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
                 (input, calls.iter().any(SetCall::is_volatile))
             }
             PhysicalPlan::Scan(scan) => return volatile_filter(scan).is_some(),
-            PhysicalPlan::Counted { input, .. } => (input, false),
+            PhysicalPlan::Counted { input, .. } | PhysicalPlan::Limit { input, .. } => {
+                (input, false)
+            }
+            PhysicalPlan::NestedLoop { left, right, lateral, .. } => {
+                (left, !lateral.is_empty() && has_effects(right))
+            }
             PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),
             PhysicalPlan::Lock { .. } => return true,
             _ => return false, // reads its input ahead in any case, or has none

@@ -1,7 +1,7 @@
 //! Nested loop join whose right side runs once for each left row, with values of that row as parameters.
 
 use super::pairs::Shape;
-use crate::build::build;
+use crate::build::{build, build_lazy};
 use crate::memo::Memo;
 use crate::operator::{BoxOperator, Operator};
 use crate::run::{Pending, PlanState, bytes_of};
@@ -37,6 +37,8 @@ pub(in super::super) struct LateralOp {
     lefts: std::vec::IntoIter<Row>,
     open: Option<OpenRow>,
     memo: Option<Memo>,
+    /// Whether the right side runs only as far as the joined rows are read.
+    is_lazy: bool,
 }
 
 impl LateralOp {
@@ -59,7 +61,13 @@ impl LateralOp {
             lefts: Vec::new().into_iter(),
             open: None,
             memo: memoizes.then(Memo::default),
+            is_lazy: false,
         }
+    }
+
+    /// Returns each joined row before it computes the next one. So the right side locks no row that is never read.
+    pub(in super::super) fn row_by_row(self) -> Self {
+        Self { is_lazy: true, ..self }
     }
 
     /// Joins a left row with its next batch of right rows. Returns whether further ones can change the result.
@@ -108,7 +116,8 @@ impl Operator for LateralOp {
                 self.lefts = lefts.into_iter();
             }
             let mut out = Vec::new();
-            while out.len() < run.batch_rows() {
+            let build = if self.is_lazy { build_lazy } else { build };
+            while out.len() < if self.is_lazy { 1 } else { run.batch_rows() } {
                 run.context.tick(1).await;
                 let mut open = match self.open.take() {
                     Some(open) => open,

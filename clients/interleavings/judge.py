@@ -352,14 +352,9 @@ def detach_of_partition(mismatch, postgres):
     """Only PostgreSQL waits, and a partition of a referenced table or of one by hash is detached.
 
     It then drops a foreign key of the referring table to that partition. ShardForge has no such key.
-    ATTACH adds one in the same way, so without the references PostgreSQL must not wait for it.
     PostgreSQL also locks the table above a partition to compute the hash of a written row.
     With ranges in place of the hash it must not wait.
     """
-    if mismatch.symptom()[0] == "waits" and "attach partition" in " ".join(mismatch.code()):
-        without_keys = ((r"^alter table \w+ add (constraint \w+ )?foreign key .*", "select 1"),)
-        if outcome_with(mismatch, postgres, without_keys) not in (None, "waits"):
-            return True
     detached = re.findall(r"alter table (\w+) detach", " ".join(mismatch.code()))
     if mismatch.symptom()[0] != "waits" or not detached:
         return False
@@ -411,8 +406,42 @@ def has_null_id(mismatch, postgres):
     return next(event for event in events if event.step == probe).outcomes[probe.session][0] == "1"
 
 
+def misses_moved_key(mismatch, postgres):
+    """Returns whether PostgreSQL gives 23503 for a key that exists in another row or partition.
+
+    Without its foreign keys, the session must find each referenced key before its COMMIT or after its INSERT.
+    """
+    case, code = mismatch.case, " ".join(mismatch.code())
+    keys = re.findall(r"alter table (\w+) add foreign key \((\w+)\) references (\w+) \((\w+)\)", str(case))
+    steps = tuple(event.step for event in mismatch.expected)
+    is_attached = steps[-1] == Step(mismatch.session(), "commit") and "attach partition" in code
+    has_waited = steps[-1].session != mismatch.session()
+    is_replaced = has_waited and mismatch.statement().startswith("insert") and "set id =" in code
+    if postgres is None or not keys or " restrict" in str(case) or not (is_attached or is_replaced):
+        return False
+    queries = (f"select {column} from {table} where {column} is not null except select {key} from {parent}" for table, column, parent, key in keys)
+    probe = Step(mismatch.session(), " union all ".join(f"({query})" for query in queries))
+    setup = tuple(sql for sql in case.setup if " add foreign key " not in sql)
+    events = postgres.run(Case(setup, (*(steps[:-1] if is_attached else steps), probe)))
+    return any(event.step == probe and event.outcomes[probe.session] == ("SELECT 0",) for event in events)
+
+
+def waits_for_undone_write(mismatch, postgres):
+    """Returns whether PostgreSQL has the tested outcome without the writes that its waiting session has undone."""
+    session = mismatch.session()
+    steps = [event.step for event in mismatch.expected]
+    marks = {step.sql: at for at, step in enumerate(steps) if step.session == session}
+    undone = range(marks.get("savepoint s", len(steps)), marks.get("rollback to s", 0))
+    is_write = [step.session == session and step.sql.startswith(("update", "delete", "merge")) for step in steps]
+    kept = tuple(step for at, step in enumerate(steps) if not (at in undone and is_write[at]))
+    if postgres is None or len(kept) == len(steps):
+        return False
+    last = postgres.run(replace(mismatch.case, steps=kept))[len(kept) - 1 :]
+    return bool(last) and last[0] == mismatch.actual
+
+
 def defect_of_postgresql(mismatch, postgres):
-    """PostgreSQL inserts a row of NULLs, leaves a dangling reference, or waits for an undone write."""
+    """PostgreSQL inserts a row of NULLs, leaves a dangling reference, misses a moved key, or waits for an undone write."""
     wanted, found = mismatch.symptom()
     step = mismatch.expected[-1].step.sql
     is_full_merge = "not matched by source" in mismatch.statement()
@@ -423,6 +452,8 @@ def defect_of_postgresql(mismatch, postgres):
         (inserts_nulls and step == "commit")
         or (skips_cascade and (wanted, found) == ("succeeds", "40001") and step == "commit")
         or (has_subtransaction and wanted == "waits" and step.startswith("rollback to"))
+        or (wanted == "waits" and waits_for_undone_write(mismatch, postgres))
+        or ((wanted, found) == ("23503", "succeeds") and misses_moved_key(mismatch, postgres))
     )
 
 

@@ -43,7 +43,9 @@ class Layout:
             disabled += [join for join in JOINS if join != self.join]
         if self.is_unpruned:
             disabled.append("partition_pruning")
-        return [f"set enable_{name} = off" for name in disabled]
+        # The cost of a page would hide the small difference between the two orders of a join.
+        costs = ["set seq_page_cost = 0"] if self.is_small else []
+        return [f"set enable_{name} = off" for name in disabled] + costs
 
     def setup_queries(self, setup):
         """Returns the queries that run the setup of a case in this layout."""
@@ -63,12 +65,13 @@ class Layout:
                 for prefix in ("", "u, ", "ref, ", "v, "):
                     index = f"create index on {table} ({prefix}id {self.index_order})"
                     statements.append(if_possible(index))
-        if self.is_small:
-            statements.append(ONE_ROW)
+        # REINDEX counts the rows again, so the statistics come after it.
+        statistics = [ONE_ROW] if self.is_small else []
         if self.has_late_key:
             keyed = re.findall(r"create table (\w+) \(id int primary key", "\n".join(setup))
             renewals = [f"reindex index concurrently {table}_pkey" for table in keyed]
-            return ["; ".join(statements), *renewals]
+            return ["; ".join(statements), *renewals, *statistics]
+        statements += statistics
         if not (self.has_gaps and tables and positions):
             return ["; ".join(statements)]
 

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use crate::Fallible;
 
 const FOLDER: &str = "sim-tests/bugs";
+const TESTS: &str = "sim-tests/tests/world";
 /// The numbers of bugs are below this one, as in `core/base/src/probe.rs`.
 pub(crate) const BUGS: u16 = 1_000;
 
@@ -34,6 +35,9 @@ pub(crate) struct Bug {
     /// The workloads with which the search begins.
     #[serde(default)]
     extras: String,
+    /// The test in [`TESTS`] that finds it, if drawn runs do not.
+    #[serde(default)]
+    test: String,
     #[serde(rename = "edit")]
     pub(crate) edits: Vec<Edit>,
 }
@@ -59,7 +63,7 @@ pub(crate) struct Addition {
     pub(crate) items: String,
 }
 
-/// Returns the subjects of the repository in `root`, by name. Fails if two bugs have the same name or number.
+/// Returns the subjects of the repository in `root`, by name. Fails if two bugs have the same name or number, or if a test is missing.
 pub(crate) fn read(root: &Path) -> Fallible<Vec<Subject>> {
     let mut subjects = Vec::new();
     for entry in fs::read_dir(root.join(FOLDER))? {
@@ -79,15 +83,35 @@ pub(crate) fn read(root: &Path) -> Fallible<Vec<Subject>> {
             );
         }
     }
+    check_tests(root, &subjects)?;
     Ok(subjects)
+}
+
+/// Fails unless each test that a bug names exists, and has the number of that bug in its name.
+fn check_tests(root: &Path, subjects: &[Subject]) -> Fallible<()> {
+    let mut sources = String::new();
+    for entry in fs::read_dir(root.join(TESTS))? {
+        let path = entry?.path();
+        if path.is_file() {
+            sources += &fs::read_to_string(path)?;
+        }
+    }
+    let bugs = subjects.iter().flat_map(|subject| &subject.bugs);
+    for Bug { name, number, test, .. } in bugs.filter(|bug| !bug.test.is_empty()) {
+        if !test.contains(&format!("_b{number}_")) || !sources.contains(&format!("fn {test}(")) {
+            return Err(format!("{TESTS} has no test {test} for {name}").into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the content of `bugs.tsv`, which the program `campaign` reads.
 pub(crate) fn table(subjects: &[Subject]) -> String {
     let mut table = String::new();
     for subject in subjects {
-        for Bug { name, number, description, extras, .. } in &subject.bugs {
-            table += &format!("{number}\t{name}\t{}\t{extras}\t{description}\n", subject.name);
+        for Bug { name, number, description, extras, test, .. } in &subject.bugs {
+            let subject = &subject.name;
+            table += &format!("{number}\t{name}\t{subject}\t{extras}\t{test}\t{description}\n");
         }
     }
     table

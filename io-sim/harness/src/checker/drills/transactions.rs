@@ -13,31 +13,44 @@ use crate::finding::{Checker, Violation};
 use crate::retry::retry;
 use crate::workload::{pollers, vectors};
 
-/// A commit in parts is acknowledged, and its shards do not get the outcome. A scan of cached rows must show the commit.
+/// The last part of a commit fails, and its shard does not get the outcome. A scan of cached rows must not show the other parts.
+///
+/// A node scans cached rows only in shards that it leads. So all rows are in one shard, and each node reads them.
 pub(super) fn unsettled_scan(drill: Drill<'_>) -> Verdict {
+    const SCHEMA: [&str; 2] = [
+        "CREATE TABLE IF NOT EXISTS drill_scan (g int, k int, PRIMARY KEY (g, k)) WITH (shard_key = g)",
+        "INSERT INTO drill_scan VALUES (1, 9) ON CONFLICT DO NOTHING",
+    ];
+    /// Only the commit finds the duplicate.
+    const INSERT: &str = "INSERT INTO drill_scan VALUES (1, 1), (1, 2), (1, 3), (1, 4), (1, 5), (1, 6), (1, 7), (1, 8), (1, 9)";
     /// The first query returns no row. It gives the transaction its timestamp.
-    const SCAN: &str = "BEGIN; SELECT v FROM drill WHERE k = -1; SELECT v FROM drill WHERE k BETWEEN 1 AND 8 ORDER BY k LIMIT 8; COMMIT";
+    const SCAN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT k FROM drill_scan WHERE g = 1 AND k = -1; \
+        SELECT k FROM drill_scan WHERE g = 1; COMMIT";
     let Drill { world, mut limits, leader, follower, .. } = drill;
+    retry(world, &SCHEMA.map(str::to_owned))?;
     limits.0.insert("commit_piece_bytes", [100; 3]);
     world.limits = limits.of_machines();
-    for _ in 0..3 {
-        ask(world, leader, SCAN);
-    }
-    let all = MessageFault::on(AffectedLinks::All, MessageHarm::Lose);
-    harm(world, MessageFault { kind: Some(PeerMessageKind::Settle), ..all });
-    let update = "UPDATE drill SET v = md5(k::text) WHERE k BETWEEN 1 AND 8";
-    if rows_of(ask(world, follower, update)).is_none() {
-        return Ok(());
-    }
-    let reader = Dialogue::open(world, leader);
-    reader.send(SCAN);
-    world.run_for(SECOND / 5);
-    world.heal();
-    if let Some(rows) = rows_of(reader.receive(world))
-        && rows.iter().flatten().any(Option::is_none)
-    {
-        let what = format!("a scan misses an acknowledged update: {rows:?}");
-        return Err(Violation::new(Checker::StrictSerializability, what));
+
+    // At least one of the two writers does not lead that shard.
+    for writer in [leader, follower] {
+        for node in world.ids().repeat(3) {
+            ask(world, node, SCAN);
+        }
+        let all = MessageFault::on(AffectedLinks::All, MessageHarm::Lose);
+        harm(world, MessageFault { kind: Some(PeerMessageKind::Settle), ..all });
+        let session = Dialogue::open(world, writer);
+        session.send(INSERT);
+        world.run_for(SECOND / 5);
+        let readers = Vec::from_iter(world.ids().into_iter().map(|id| Dialogue::open(world, id)));
+        readers.iter().for_each(|reader| reader.send(SCAN));
+        world.run_for(SECOND / 5);
+        world.heal();
+        let mut answers = readers.iter().filter_map(|reader| rows_of(reader.receive(world)));
+        if let Some(rows) = answers.find(|rows| rows.len() != 1) {
+            let what = format!("a scan shows rows of a failed insert: {rows:?}");
+            return Err(Violation::new(Checker::Atomicity, what));
+        }
+        session.receive(world);
     }
     Ok(())
 }

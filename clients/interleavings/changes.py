@@ -74,7 +74,8 @@ def draw_schema_change(draw):
     if draw.schema.objects and chance(rng, 0.5):
         return rng.choice(OBJECT_CHANGES[rng.choice(draw.schema.objects)])
     if table.view and chance(rng, 0.5):
-        return f"create or replace {view_definition(rng, table)}"
+        replacement = f"create or replace {view_definition(rng, table)}"
+        return rng.choice((replacement, replacement, f"drop view {table.view}", f"drop table {table.name}"))
     alter = f"alter table {table.name}"
     if table.partitions and chance(rng, 0.4):
         partition = rng.choice(list(table.partitions))

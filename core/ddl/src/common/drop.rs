@@ -54,6 +54,9 @@ pub(crate) async fn drop_objects(
         if (cascade || refusal.is_err()) && lock_named(&roots, &catalog, context).await? {
             continue;
         }
+        if refusal.is_err() && lock_dependents(&roots, &targets, &catalog, context).await? {
+            continue;
+        }
         refusal?;
         // A table gets the lock of its OID after the wait for its users.
         let oids = targets.iter().filter_map(named_oid);
@@ -103,6 +106,31 @@ async fn lock_named(
             lock::table(context, oid).await?;
         }
     }
+    have_other_targets(roots, catalog, context).await
+}
+
+/// Waits for the transactions that may remove the objects which prevent a DROP. Returns whether other objects depend on `roots` afterwards.
+async fn lock_dependents(
+    roots: &[ObjectAddress],
+    targets: &[Target],
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    // For a constraint, a trigger or a default, PostgreSQL does not lock the table yet.
+    let is_part = |target: &Target| {
+        matches!(target.object, ObjectAddress::Part(..) | ObjectAddress::Default(..))
+    };
+    let objects = Vec::from_iter(targets.iter().filter(|target| !is_part(target)).cloned());
+    lock_targets(context, catalog, &objects).await?;
+    have_other_targets(roots, catalog, context).await
+}
+
+/// Returns whether the objects that depend on `roots` are no longer those in `catalog`.
+async fn have_other_targets(
+    roots: &[ObjectAddress],
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
     let now = context.open.catalog().await?;
     let database = context.facts.database.oid;
     Ok(now.version() != catalog.version()

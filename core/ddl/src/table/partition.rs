@@ -59,6 +59,15 @@ pub(crate) async fn lock_default(table: u32, context: &ExecContext) -> Result<()
     lock::bind(context, find).await.map(drop)
 }
 
+/// Locks the partitions of a locked table at all levels, because their bounds narrow with its own.
+async fn lock_parts(table: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let tree =
+        catalog.table_by_oid(table).into_iter().flat_map(|root| catalog.partition_tree(root));
+    let parts = Vec::from_iter(tree.skip(1).map(|part| part.oid));
+    lock::tables(context, &parts).await.map(drop)
+}
+
 pub(super) async fn change_parts(
     table: u32,
     context: &ExecContext,
@@ -104,6 +113,9 @@ pub(crate) async fn attach(
     let default = routing.default_part();
     if let Some(default) = default {
         lock_again(default, context).await?;
+    }
+    for oid in [table.oid].into_iter().chain(default) {
+        lock_parts(oid, context).await?;
     }
     for oid in parent.foreign_keys.iter().map(|key| key.table).chain(default).chain([table.oid]) {
         foreign_key::raise_versions(oid, 0, context).await?;

@@ -299,6 +299,11 @@ pub struct Planned {
 }
 
 impl Planned {
+    /// Whether it is a query with a clause such as FOR UPDATE, at any level.
+    pub fn locks_rows(&self) -> bool {
+        self.tables.iter().any(|(_, mode)| *mode == TableLockMode::RowShare)
+    }
+
     /// Returns those of [`Self::tables`] that a run with these parameters needs. The zone and the style of its session convert its dates.
     #[inline]
     pub fn tables_for(

@@ -59,7 +59,7 @@ impl Session {
         let plan = self.current_plan(&prepared, &request.parameters, open).await?;
         prepared.fields.clone_from(&plan.fields);
         let context = self.context(open, &request.parameters);
-        let source = Cursor::start_as(&plan, &context, !declare.hold).await?;
+        let source = Cursor::start_as(&plan, &context, !declare.hold || plan.locks_rows()).await?;
 
         // Register the cursor for `pg_cursors` and WHERE CURRENT OF.
         let line = self.objects.add_cursor(CursorLine {

@@ -578,7 +578,7 @@ impl Session {
         let open = self.open_transaction(false).await?;
         let plan = self.current_plan(prepared, parameters, &open).await?;
         let context = self.context(&open, parameters);
-        let cursor = self.start(&plan, &context).await?;
+        let cursor = self.start_as(&plan, &context, plan.locks_rows()).await?;
         cursor.context().nesting.held.begin_measuring();
         Ok(cursor)
     }

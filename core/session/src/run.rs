@@ -262,15 +262,25 @@ impl Session {
         Ok(completion)
     }
 
-    /// Starts a plan. Stops if the statement is cancelled or its timeout expires.
-    pub(crate) async fn start(
+    /// Starts a plan whose rows are all read.
+    pub(crate) fn start(
         &mut self,
         planned: &Rc<Planned>,
         context: &Rc<ExecContext>,
+    ) -> impl Future<Output = Result<Cursor, SqlError>> {
+        self.start_as(planned, context, false)
+    }
+
+    /// As [`Cursor::start_as`]. Stops if the statement is cancelled or its timeout expires.
+    pub(crate) async fn start_as(
+        &mut self,
+        planned: &Rc<Planned>,
+        context: &Rc<ExecContext>,
+        is_lazy: bool,
     ) -> Result<Cursor, SqlError> {
         let inbox = Rc::clone(&self.inbox);
         let expiry = self.statement_expiry();
-        let work = pin!(Cursor::start(planned, context));
+        let work = pin!(Cursor::start_as(planned, context, is_lazy));
         let started = Self::guarded(&inbox, expiry, self.with_notices(work)).await;
         self.add_notices();
         started
@@ -286,6 +296,7 @@ impl Session {
         let inbox = Rc::clone(&self.inbox);
         let mut left = if rows_max == 0 { u64::MAX } else { rows_max };
         while 0 < left {
+            cursor.expect_rows(usize::try_from(left).unwrap_or(usize::MAX));
             let expiry = self.statement_expiry();
             let next =
                 Self::guarded(&inbox, expiry, self.with_notices(pin!(cursor.next(left)))).await;

@@ -110,6 +110,22 @@ fn the_tag_of_a_portal_counts_the_rows_of_the_last_execute() {
 }
 
 #[test]
+fn a_portal_locks_only_the_rows_that_are_fetched() {
+    let mut world = World::new();
+    let [worker, other] = [world.client(), world.client()];
+    world.query(&worker, "create table job as select generate_series(1, 20) as id");
+    world.query(&worker, "begin");
+    let mut messages = bound("jobs", "select id from job order by id for update");
+    for (count, free) in [(1, "19"), (3, "16")] {
+        messages.extend([execute("jobs", count), ClientRequest::Sync]);
+        messages.drain(..).for_each(|message| worker.send(message));
+        world.run();
+        let query = "select count(*) from (select from job for update skip locked) free";
+        assert_eq!(world.query(&other, query).lines().next(), Some(free));
+    }
+}
+
+#[test]
 fn the_header_of_a_binary_copy_is_no_message_of_its_own() {
     let mut world = World::new();
     let client = world.client();

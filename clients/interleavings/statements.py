@@ -144,7 +144,8 @@ class Statements:
         limit = self.optional(0.3, f" limit {self.rng.choice((1, 2))}")
         if limit and chance(self.rng, 0.3):
             join = self.optional(0.4, ", lateral (select wanted.v offset 0) same")
-            return f"with wanted as ({query}{self.row_lock()}) select * from wanted{join}{limit}"
+            number = self.optional(0.2, ", row_number() over ()")
+            return f"with wanted as ({query}{self.row_lock()}) select *{number} from wanted{join}{limit}"
         return query + limit + self.row_lock()
 
     def insert(self):

@@ -28,7 +28,7 @@ use crate::run::{PlanState, bytes_of};
 use crate::source::{ScanOp, ValuesOp};
 use crate::subquery::ApplyOp;
 use crate::system_view::{KeyPassing, view_scan};
-use crate::window::WindowOp;
+use crate::window::{WindowOp, looks_back};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::types::RowLockMode;
 use shardforge_planner::plan::TableScan;
@@ -231,7 +231,8 @@ fn join_without_keys(plan: &PhysicalPlan, may_stop: bool) -> BoxOperator {
             lateral,
             *memoizes,
         );
-        return Box::new(if may_stop && has_effects(right) { join.row_by_row() } else { join });
+        // The planner reuses the rows of the right side only if it has no effects.
+        return Box::new(if may_stop && !memoizes { join.row_by_row() } else { join });
     }
     let operators = Some([outer, build(right)]);
     let mut join = join_inputs(*kind, [left, right], operators, [&[], &[]], on.clone());
@@ -339,6 +340,12 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Renew { input, ctes } => {
             Box::new(RenewOp::new(build_lazy(input), ctes.clone()))
         }
+        PhysicalPlan::Window { input, partition, order, calls } if calls.iter().all(looks_back) => {
+            let keys = partition.clone();
+            Box::new(
+                WindowOp::new(build_lazy(input), input.width(), keys, order, calls).streaming(),
+            )
+        }
         PhysicalPlan::NestedLoop { .. } => join_without_keys(plan, true),
         // The other joins may read a whole input first, as PostgreSQL's do.
         PhysicalPlan::HashJoin { left, right, lookup: Some(_), .. } => {
@@ -375,12 +382,7 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
                 (input, calls.iter().any(SetCall::is_volatile))
             }
             PhysicalPlan::Scan(scan) => return volatile_filter(scan).is_some(),
-            PhysicalPlan::Counted { input, .. } | PhysicalPlan::Limit { input, .. } => {
-                (input, false)
-            }
-            PhysicalPlan::NestedLoop { left, right, lateral, .. } => {
-                (left, !lateral.is_empty() && has_effects(right))
-            }
+            PhysicalPlan::Counted { input, .. } => (input, false),
             PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),
             PhysicalPlan::Lock { .. } => return true,
             _ => return false, // reads its input ahead in any case, or has none

@@ -39,8 +39,8 @@ impl WindowPartition {
         Self { rows: PagedRows::default(), keys: width..width + order.len(), order, peers: 0..0 }
     }
 
-    pub(crate) fn reset(&mut self, rows: PagedRows) {
-        (self.rows, self.peers) = (rows, 0..0);
+    pub(crate) fn clear(&mut self) {
+        (self.rows, self.peers) = (PagedRows::default(), 0..0);
     }
 
     /// Returns the number of the group that contains a row.

@@ -2,23 +2,32 @@
 //!
 //! The input is sorted by the partition and then by the window's ORDER BY. The operator stores one partition, in a
 //! temporary file if necessary. It then computes all functions for one row after the other.
+//! If only the first rows may be read, and no function reads a later row, the stored partition grows by one batch at a time.
 
 use std::ops::Range;
 
-use crate::columnar::paged::PagedRows;
 use crate::frame::WindowPartition;
 use crate::merge_sort::order;
 use crate::operator::{BoxOperator, Operator};
 use crate::run::{BATCH_ROWS, Pending, PlanState, RowMemory, row_bytes};
 use crate::window_value::WindowValue;
 use shardforge_base::error::SqlError;
-use shardforge_planner::plan::{SortKey, WindowCall};
+use shardforge_parser::ast::{FrameExclusion, FrameUnit};
+use shardforge_planner::plan::{FrameEnd, SortKey, WindowCall};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::WindowFunction;
 
 /// A batch of the result ends after so many bytes.
 const OUTPUT_BYTES: usize = 1 << 20;
+
+/// A partition of which further rows may follow.
+struct OpenPartition {
+    key: Row,
+    /// The number of the last row's group of peers, and its sort keys.
+    group: i64,
+    group_keys: Row,
+}
 
 /// Appends a column for each call to the rows of its input.
 ///
@@ -37,6 +46,9 @@ pub(crate) struct WindowOp {
     values: Vec<WindowValue>,
     /// The next row of the partition to return.
     at: usize,
+    is_streaming: bool,
+    /// `None` if the stored partition is complete.
+    open: Option<OpenPartition>,
 }
 
 impl WindowOp {
@@ -63,7 +75,14 @@ impl WindowOp {
             partition: WindowPartition::new(order.to_vec(), width),
             values: calls.iter().map(value).collect(),
             at: 0,
+            is_streaming: false,
+            open: None,
         }
+    }
+
+    /// Returns the rows of each input batch before it reads the next one. All calls must pass [`looks_back`].
+    pub(crate) fn streaming(self) -> Self {
+        Self { is_streaming: true, ..self }
     }
 
     /// Returns the next input row after the key of its partition.
@@ -83,24 +102,25 @@ impl WindowOp {
         }
     }
 
-    /// Replaces the partition by the next one. That has no rows at the end of the input.
+    /// Adds rows to an open partition, or replaces a complete one by the next. That has no rows at the end of the input.
     async fn read_partition(&mut self, run: &PlanState) -> Result<(), SqlError> {
-        self.partition.reset(PagedRows::default());
-        let mut rows = PagedRows::default();
-        let mut own_key = None;
-        let mut group = 0;
-        let mut group_keys = None;
+        let mut open = self.open.take();
+        if open.is_none() {
+            self.partition.clear();
+            self.at = 0;
+        }
         while let Some((key, mut row)) = self.read(run).await? {
-            if own_key.as_ref().is_some_and(|partition_key| *partition_key != key) {
+            if open.as_ref().is_some_and(|open| open.key != key) {
                 self.next = Some((key, row));
                 break;
             }
-            own_key.get_or_insert(key);
-            let keys = values_of(&self.order, &row, run).await?;
-            let differs = |last: &Row| order(&self.partition.order, last, &keys).is_ne();
-            group += i64::from(group_keys.as_ref().is_some_and(differs));
-            row.extend(keys.iter().cloned().chain([Datum::Int8(group)]));
-            group_keys = Some(keys);
+            let group_keys = values_of(&self.order, &row, run).await?;
+            let group = open.map_or(0, |last| {
+                let differs = order(&self.partition.order, &last.group_keys, &group_keys).is_ne();
+                last.group + i64::from(differs)
+            });
+            row.extend(group_keys.iter().cloned().chain([Datum::Int8(group)]));
+            open = Some(OpenPartition { key, group, group_keys });
             let mut memory = RowMemory::default();
             for call in
                 self.values.iter().map(|value| &value.call).filter(|call| is_aggregate(call))
@@ -112,11 +132,36 @@ impl WindowOp {
                 args.resize(call.args.len(), Datum::Null);
                 row.extend([Datum::Bool(passes)].into_iter().chain(args));
             }
-            rows.push(row, run).await?;
+            self.partition.rows.push(row, run).await?;
+            if self.is_streaming && self.ahead.len() == 0 {
+                self.open = open;
+                break;
+            }
         }
-        self.partition.reset(rows);
-        self.at = 0;
         Ok(())
+    }
+}
+
+/// Whether the value of a call for a row is known without the later rows of its partition.
+pub(crate) fn looks_back(WindowCall { function, args, frame, .. }: &WindowCall) -> bool {
+    match function {
+        WindowFunction::RowNumber | WindowFunction::DenseRank => true,
+        // An offset may be negative.
+        WindowFunction::Lag => args.len() == 1,
+        WindowFunction::Aggregate(_)
+        | WindowFunction::FirstValue
+        | WindowFunction::LastValue
+        | WindowFunction::NthValue => {
+            frame.unit == FrameUnit::Rows
+                && frame.exclusion == FrameExclusion::Nothing
+                && matches!(frame.end, FrameEnd::CurrentRow | FrameEnd::Preceding(_))
+        }
+        // The rank comes from the whole group of peers.
+        WindowFunction::Rank
+        | WindowFunction::PercentRank
+        | WindowFunction::CumeDist
+        | WindowFunction::Ntile
+        | WindowFunction::Lead => false,
     }
 }
 
@@ -143,6 +188,7 @@ impl Operator for WindowOp {
                     if self.partition.rows.len() == 0 {
                         break;
                     }
+                    continue; // an open partition may have ended without a further row
                 }
                 run.context.tick(1 + self.values.len()).await;
                 let mut row = Vec::with_capacity(self.width + self.values.len());

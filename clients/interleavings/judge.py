@@ -409,7 +409,7 @@ def has_null_id(mismatch, postgres):
 def misses_moved_key(mismatch, postgres):
     """Returns whether PostgreSQL gives 23503 for a key that exists in another row or partition.
 
-    Without its foreign keys, the session must find each referenced key before its COMMIT or after its INSERT.
+    The session must find each referenced key before its COMMIT, or after its INSERT into tables without foreign keys.
     """
     case, code = mismatch.case, " ".join(mismatch.code())
     keys = re.findall(r"alter table (\w+) add foreign key \((\w+)\) references (\w+) \((\w+)\)", str(case))
@@ -421,7 +421,7 @@ def misses_moved_key(mismatch, postgres):
         return False
     queries = (f"select {column} from {table} where {column} is not null except select {key} from {parent}" for table, column, parent, key in keys)
     probe = Step(mismatch.session(), " union all ".join(f"({query})" for query in queries))
-    setup = tuple(sql for sql in case.setup if " add foreign key " not in sql)
+    setup = tuple(sql for sql in case.setup if is_attached or " add foreign key " not in sql)
     events = postgres.run(Case(setup, (*(steps[:-1] if is_attached else steps), probe)))
     return any(event.step == probe and event.outcomes[probe.session] == ("SELECT 0",) for event in events)
 

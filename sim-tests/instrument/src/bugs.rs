@@ -9,7 +9,8 @@ use serde::Deserialize;
 use crate::Fallible;
 
 const FOLDER: &str = "sim-tests/bugs";
-const TESTS: &str = "sim-tests/tests/world";
+const TESTS: [&str; 3] =
+    ["sim-tests/tests/world", "core/tests/raft_group", "core/kv/src/txn/tests"];
 /// The numbers of bugs are below this one, as in `core/base/src/probe.rs`.
 pub(crate) const BUGS: u16 = 1_000;
 
@@ -87,19 +88,24 @@ pub(crate) fn read(root: &Path) -> Fallible<Vec<Subject>> {
     Ok(subjects)
 }
 
-/// Fails unless each test that a bug names exists, and has the number of that bug in its name.
+/// Fails unless each test that a bug names exists, and contains the number of that bug.
 fn check_tests(root: &Path, subjects: &[Subject]) -> Fallible<()> {
     let mut sources = String::new();
-    for entry in fs::read_dir(root.join(TESTS))? {
-        let path = entry?.path();
-        if path.is_file() {
-            sources += &fs::read_to_string(path)?;
+    for folder in TESTS {
+        for entry in fs::read_dir(root.join(folder))? {
+            let path = entry?.path();
+            if path.is_file() {
+                sources += &fs::read_to_string(path)?;
+            }
         }
     }
     let bugs = subjects.iter().flat_map(|subject| &subject.bugs);
     for Bug { name, number, test, .. } in bugs.filter(|bug| !bug.test.is_empty()) {
-        if !test.contains(&format!("_b{number}_")) || !sources.contains(&format!("fn {test}(")) {
-            return Err(format!("{TESTS} has no test {test} for {name}").into());
+        let rest = sources.split(&format!("fn {test}(")).nth(1).unwrap_or_default();
+        let body = rest.split("\n}").next().unwrap_or_default();
+        let mut numbers = body.split(|letter: char| !letter.is_ascii_digit());
+        if !numbers.any(|digits| digits.parse() == Ok(*number)) {
+            return Err(format!("{name} names {test}, but no such test uses it").into());
         }
     }
     Ok(())

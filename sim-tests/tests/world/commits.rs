@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
+use shardforge_core::knob::Knobs;
 use shardforge_core::mark::Mark;
 use shardforge_io_sim::aimed::{AimedFault, FaultAction, FaultTarget};
 use shardforge_io_sim::degradation::Degradation;
+use shardforge_io_sim::limits::MachineLimits;
 use shardforge_io_sim::parts::{
     AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
 };
@@ -14,6 +16,7 @@ use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
 use crate::filler::inject;
 use crate::puppet::Puppet;
+use crate::read_leases::lead;
 use crate::remote::Remote;
 
 const FIRST: NodeId = NodeId::machine(1);
@@ -190,4 +193,58 @@ fn a_commit_succeeds_after_the_abort_of_its_first_attempt_is_lost() {
     assert!(writer.waits(&mut world), "no attempt has met an intent");
     assert_eq!(writer.answer(&mut world), "");
     assert_eq!(reader.ask(&mut world, "SELECT count(*) FROM t"), "60");
+}
+
+/// Inserts the keys 1 to 9 with one part for each few rows, while messages of these kinds are lost. The shards must find the outcome
+/// themselves. Returns the answer of the insert, and the number of rows afterwards.
+fn recovered_insert(shards: u32, old_key: u32, lost: &[PeerMessageKind]) -> [String; 2] {
+    const LOSS: Duration = Duration::from_secs(30);
+    let knobs = Knobs::from_fn(|knob| match knob.name {
+        "commit_piece_bytes" => 100,
+        _ => knob.production,
+    });
+    let mut cluster = Cluster::of(3);
+    cluster.config.initial_shard_count = shards;
+    cluster.limits = vec![MachineLimits { knobs, settings: Vec::new() }; 3];
+    let world = &mut World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    let writer = Puppet::at(world, 3);
+    writer.run(world, "CREATE TABLE t (id int PRIMARY KEY) WITH (shard_key = id)");
+    writer.run(world, &format!("INSERT INTO t VALUES ({old_key})"));
+    (1..=shards).for_each(|number| lead(world, ShardId(number.into()), number));
+    for kind in lost.iter().copied().map(Some) {
+        let loss = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
+        inject(world, Fault::Part(PartFault::Messages(loss), LOSS));
+    }
+    writer.send(world, "INSERT INTO t VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9)");
+    world.run_for(LOSS + Duration::from_secs(5));
+    [writer.answer(world), writer.ask(world, "SELECT count(*) FROM t")]
+}
+
+fn insert_with_silent_shards() -> [String; 2] {
+    recovered_insert(2, 0, &[PeerMessageKind::Settle, PeerMessageKind::Resolve])
+}
+
+fn insert_with_a_refused_part() -> [String; 2] {
+    recovered_insert(1, 9, &[PeerMessageKind::Settle])
+}
+
+#[test]
+fn the_recovery_of_a_commit_agrees_with_the_answer_to_its_client() {
+    assert_eq!(insert_with_silent_shards(), ["", "10"]);
+    assert_eq!(insert_with_a_refused_part(), ["23505", "1"]);
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b180_loses_an_acknowledged_commit() {
+    let [answer, count] = shardforge_core::probe::with_bug(180, insert_with_silent_shards);
+    assert!(answer.is_empty() && count != "10", "{answer} {count}");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b201_keeps_rows_of_a_failed_commit() {
+    let [answer, count] = shardforge_core::probe::with_bug(201, insert_with_a_refused_part);
+    assert!(answer == "23505" && count != "1", "{answer} {count}");
 }

@@ -266,6 +266,41 @@ fn planted_b293_elects_a_leader_during_a_long_lease() {
     assert!(shardforge_core::probe::with_bug(293, do_leases_overlap));
 }
 
+/// Returns for how many steps of 10 ms a leader still reads without a quorum after its appends have stopped to arrive.
+/// The answers to its last ones take so long.
+fn steps_of_last_lease(answer_ms: u64) -> usize {
+    let world = &mut cluster();
+    adapt_to(world, distant(world, 600));
+    let [leader, followers @ ..] = leader_first(world);
+    let mut conditions = cut(world, &followers.map(|follower| (leader, follower)));
+    for follower in followers {
+        let link = conditions.links.entry((follower, leader)).or_default();
+        link.one_way = Duration::from_millis(answer_ms);
+    }
+    world.set_conditions(conditions);
+    let reads = |_: &usize| {
+        world.run_for(Duration::from_millis(10));
+        let host = &world.hosts()[&leader];
+        let now = host.clock.now(world.now()).mono;
+        host.node.as_ref().is_some_and(|node| node.reads_alone(SYSTEM_SHARD, now))
+    };
+    (0..1_000).take_while(reads).count()
+}
+
+#[test]
+fn a_late_answer_does_not_extend_a_lease() {
+    let [usual, late] = [300, 600].map(steps_of_last_lease);
+    assert!(0 < late && late <= usual, "{late} steps for {usual}");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b14_extends_a_lease_by_a_late_answer() {
+    let [usual, late] =
+        shardforge_core::probe::with_bug(14, || [300, 600].map(steps_of_last_lease));
+    assert!(usual < late, "{late} steps for {usual}");
+}
+
 #[test]
 fn a_cut_link_is_bypassed_and_the_third_node_leads() {
     for is_one_way in [false, true] {

@@ -11,6 +11,8 @@ use crate::puppet::Puppet;
 
 const DATA: ShardId = ShardId(1);
 const QUERY: &str = "SELECT sum(price) FROM items WHERE id IN (1, 2, 3)";
+/// An update of so many rows spills.
+const SPILLED_ROWS: usize = 300;
 
 pub(crate) fn lead(world: &mut World, shard: ShardId, machine: u32) {
     while world.leader_of(shard) != Some(n(machine)) {
@@ -63,12 +65,12 @@ fn a_copy_ends_with_a_small_or_a_spilled_write() {
     assert_eq!(reader.ask(world, QUERY), "15");
 }
 
-/// Returns the second answer of a snapshot whose first one came from a copy. A spilled transaction commits in between.
-fn answer_after_spilled_commit() -> String {
+/// Returns the second answer of a snapshot whose first one came from a copy. An update of so many rows commits in between.
+fn answer_after_commit(rows: usize) -> String {
     let (mut world, writer, reader) = begin();
     let world = &mut world;
     copy(world, &reader, "3");
-    writer.run(world, "BEGIN; UPDATE items SET price = 5");
+    writer.run(world, &format!("BEGIN; UPDATE items SET price = 5 WHERE id <= {rows}"));
 
     // The snapshot begins while the recall of the commit is on its way to the oracle.
     let mut conditions =
@@ -88,14 +90,16 @@ fn answer_after_spilled_commit() -> String {
 }
 
 #[test]
-fn a_spilled_write_commits_above_a_snapshot_that_has_read_a_copy() {
-    assert_eq!(answer_after_spilled_commit(), "3");
+fn a_write_commits_above_a_snapshot_that_has_read_a_copy() {
+    assert_eq!([1, SPILLED_ROWS].map(answer_after_commit), ["3"; 2]);
 }
 
 #[cfg(planted)]
 #[test]
-fn planted_b349_changes_a_snapshot() {
-    assert_eq!(shardforge_core::probe::with_bug(349, answer_after_spilled_commit), "15");
+fn planted_b345_and_b349_change_a_snapshot() {
+    use shardforge_core::probe::with_bug;
+    assert_eq!(with_bug(345, || answer_after_commit(1)), "7");
+    assert_eq!(with_bug(349, || answer_after_commit(SPILLED_ROWS)), "15");
 }
 
 #[test]

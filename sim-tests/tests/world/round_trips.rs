@@ -65,6 +65,35 @@ fn a_statement_that_reads_no_row_of_its_snapshot_takes_no_timestamp() {
     assert_eq!(other.ask(world, "SELECT v, (SELECT n FROM log) FROM t WHERE k = 1"), "6|1");
 }
 
+/// Returns what a snapshot finds of a later insert that keeps the timestamp of an earlier statement, for several such statements.
+fn rows_of_later_inserts() -> [String; 3] {
+    let insert = "INSERT INTO history VALUES (1)";
+    ["SELECT now()", "SELECT sum(v) FROM t", "DELETE FROM log WHERE id = 0"].map(|first| {
+        let (mut world, writer, reader) = third_node();
+        let world = &mut world;
+        rehearse(world, &writer, &[insert]);
+        writer.ask(world, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}"));
+        reader.ask(world, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT v FROM t WHERE k = 1");
+        let before = hits(world, "TimestampKept");
+        writer.run(world, insert);
+        assert_eq!(hits(world, "TimestampKept"), before + 1, "{first}");
+        writer.run(world, "COMMIT");
+        reader.ask(world, "SELECT count(*) FROM history")
+    })
+}
+
+#[test]
+fn a_snapshot_lacks_a_later_insert_that_keeps_an_earlier_timestamp() {
+    assert_eq!(rows_of_later_inserts(), ["0"; 3]);
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b234_commits_below_an_earlier_snapshot() {
+    let counts = shardforge_core::probe::with_bug(234, rows_of_later_inserts);
+    assert!(counts.iter().any(|count| count == "1"), "{counts:?}");
+}
+
 #[test]
 fn an_insert_that_reads_rows_finds_those_that_were_committed_before_it() {
     let (mut world, session, other) = third_node();

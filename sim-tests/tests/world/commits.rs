@@ -211,7 +211,7 @@ fn recovered_insert(shards: u32, old_key: u32, lost: &[PeerMessageKind]) -> [Str
     let writer = Puppet::at(world, 3);
     writer.run(world, "CREATE TABLE t (id int PRIMARY KEY) WITH (shard_key = id)");
     writer.run(world, &format!("INSERT INTO t VALUES ({old_key})"));
-    (1..=shards).for_each(|number| lead(world, ShardId(number.into()), number));
+    (1..=shards).for_each(|number| lead(world, ShardId(number), number));
     for kind in lost.iter().copied().map(Some) {
         let loss = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
         inject(world, Fault::Part(PartFault::Messages(loss), LOSS));

@@ -80,7 +80,7 @@ class Server:
                 self.admin.query(f"select pg_terminate_backend({connection.pid})")
                 connection.close()
                 self.sessions[name] = Connection(connection.port)
-        statements = ["rollback", "select pg_advisory_unlock_all()", "reset all"]
+        statements = ["rollback", "close all", "select pg_advisory_unlock_all()", "reset all"]
         statements += self.settings + layout.settings()
         for connection in self.sessions.values():
             connection.query("; ".join(statements))

@@ -9,8 +9,6 @@ use serde::Deserialize;
 use crate::Fallible;
 
 const FOLDER: &str = "sim-tests/bugs";
-const TESTS: [&str; 3] =
-    ["sim-tests/tests/world", "core/tests/raft_group", "core/kv/src/txn/tests"];
 /// The numbers of bugs are below this one, as in `core/base/src/probe.rs`.
 pub(crate) const BUGS: u16 = 1_000;
 
@@ -36,9 +34,6 @@ pub(crate) struct Bug {
     /// The workloads with which the search begins.
     #[serde(default)]
     extras: String,
-    /// The test in [`TESTS`] that finds it, if drawn runs do not.
-    #[serde(default)]
-    test: String,
     #[serde(rename = "edit")]
     pub(crate) edits: Vec<Edit>,
 }
@@ -64,7 +59,7 @@ pub(crate) struct Addition {
     pub(crate) items: String,
 }
 
-/// Returns the subjects of the repository in `root`, by name. Fails if two bugs have the same name or number, or if a test is missing.
+/// Returns the subjects of the repository in `root`, by name. Fails if two bugs have the same name or number.
 pub(crate) fn read(root: &Path) -> Fallible<Vec<Subject>> {
     let mut subjects = Vec::new();
     for entry in fs::read_dir(root.join(FOLDER))? {
@@ -84,40 +79,15 @@ pub(crate) fn read(root: &Path) -> Fallible<Vec<Subject>> {
             );
         }
     }
-    check_tests(root, &subjects)?;
     Ok(subjects)
-}
-
-/// Fails unless each test that a bug names exists, and contains the number of that bug.
-fn check_tests(root: &Path, subjects: &[Subject]) -> Fallible<()> {
-    let mut sources = String::new();
-    for folder in TESTS {
-        for entry in fs::read_dir(root.join(folder))? {
-            let path = entry?.path();
-            if path.is_file() {
-                sources += &fs::read_to_string(path)?;
-            }
-        }
-    }
-    let bugs = subjects.iter().flat_map(|subject| &subject.bugs);
-    for Bug { name, number, test, .. } in bugs.filter(|bug| !bug.test.is_empty()) {
-        let rest = sources.split(&format!("fn {test}(")).nth(1).unwrap_or_default();
-        let body = rest.split("\n}").next().unwrap_or_default();
-        let mut numbers = body.split(|letter: char| !letter.is_ascii_digit());
-        if !numbers.any(|digits| digits.parse() == Ok(*number)) {
-            return Err(format!("{name} names {test}, but no such test uses it").into());
-        }
-    }
-    Ok(())
 }
 
 /// Returns the content of `bugs.tsv`, which the program `campaign` reads.
 pub(crate) fn table(subjects: &[Subject]) -> String {
     let mut table = String::new();
     for subject in subjects {
-        for Bug { name, number, description, extras, test, .. } in &subject.bugs {
-            let subject = &subject.name;
-            table += &format!("{number}\t{name}\t{subject}\t{extras}\t{test}\t{description}\n");
+        for Bug { name, number, description, extras, .. } in &subject.bugs {
+            table += &format!("{number}\t{name}\t{}\t{extras}\t{description}\n", subject.name);
         }
     }
     table

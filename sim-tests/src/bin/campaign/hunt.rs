@@ -21,7 +21,7 @@ const CHOSEN_SEEDS_MAX: usize = 64;
 #[derive(clap::Args)]
 #[command(mut_arg("count", |seeds| seeds.default_value("600")))]
 pub(crate) struct Hunt {
-    /// Numbers such as B07, names of bugs, or subjects such as `raft`. By default all that name no test.
+    /// Numbers such as B07, names of bugs, or subjects such as `raft`. By default all.
     bugs: Vec<String>,
     #[command(flatten)]
     seeds: Seeds,

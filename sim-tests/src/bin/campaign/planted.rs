@@ -11,8 +11,6 @@ pub(crate) struct Bug {
     subject: String,
     /// The workloads with which its search begins.
     pub(crate) extras: Option<String>,
-    /// Whether a test finds it, in place of the search.
-    has_test: bool,
     pub(crate) description: String,
 }
 
@@ -28,8 +26,7 @@ fn all() -> Fallible<Vec<Bug>> {
     let path = option_env!("SHARDFORGE_BUGS")
         .ok_or("this build has no planted bugs; use scripts/campaign.sh")?;
     let bug = |row: &str| {
-        let [number, name, subject, extras, test, description] =
-            Vec::from_iter(row.split('\t'))[..]
+        let [number, name, subject, extras, description] = Vec::from_iter(row.split('\t'))[..]
         else {
             return Err(format!("{path} is damaged").into());
         };
@@ -42,7 +39,6 @@ fn all() -> Fallible<Vec<Bug>> {
                 .map(crate::case::workload_names)
                 .transpose()
                 .map_err(|error| format!("{name}: {error}"))?,
-            has_test: !test.is_empty(),
             description: description.to_owned(),
         })
     };
@@ -59,16 +55,13 @@ pub(crate) fn bug_number(name: &str) -> Fallible<u16> {
     Ok(bug.ok_or_else(|| unknown(name))?.number)
 }
 
-/// Returns the bugs that have one of these names or subjects. Without a name it returns all that name no test.
+/// Returns the bugs that have one of these names or subjects. Without a name it returns all.
 pub(crate) fn select(names: &[String]) -> Fallible<Vec<Bug>> {
     let mut bugs = all()?;
     let selects = |name: &String, bug: &Bug| bug.is_named(name) || bug.subject == *name;
     if let Some(name) = names.iter().find(|name| !bugs.iter().any(|bug| selects(name, bug))) {
         return Err(unknown(name).into());
     }
-    bugs.retain(|bug| match names {
-        [] => !bug.has_test,
-        _ => names.iter().any(|name| selects(name, bug)),
-    });
+    bugs.retain(|bug| names.is_empty() || names.iter().any(|name| selects(name, bug)));
     Ok(bugs)
 }

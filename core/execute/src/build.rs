@@ -28,7 +28,7 @@ use crate::run::{PlanState, bytes_of};
 use crate::source::{ScanOp, ValuesOp};
 use crate::subquery::ApplyOp;
 use crate::system_view::{KeyPassing, view_scan};
-use crate::window::{WindowOp, looks_back};
+use crate::window::WindowOp;
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::types::RowLockMode;
 use shardforge_planner::plan::TableScan;
@@ -340,12 +340,13 @@ pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Renew { input, ctes } => {
             Box::new(RenewOp::new(build_lazy(input), ctes.clone()))
         }
-        PhysicalPlan::Window { input, partition, order, calls } if calls.iter().all(looks_back) => {
-            let keys = partition.clone();
-            Box::new(
-                WindowOp::new(build_lazy(input), input.width(), keys, order, calls).streaming(),
-            )
-        }
+        PhysicalPlan::Window { input, partition, order, calls } => Box::new(WindowOp::new(
+            build_lazy(input),
+            input.width(),
+            partition.clone(),
+            order,
+            calls,
+        )),
         PhysicalPlan::NestedLoop { .. } => join_without_keys(plan, true),
         // The other joins may read a whole input first, as PostgreSQL's do.
         PhysicalPlan::HashJoin { left, right, lookup: Some(_), .. } => {

@@ -9,9 +9,9 @@
 
 use std::ops::Range;
 
-use crate::columnar::paged::PagedRows;
 use crate::merge_sort::order;
 use crate::run::PlanState;
+use crate::window_partition::{WindowPartition, count_of};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{FrameExclusion, FrameUnit};
 use shardforge_planner::plan::{Frame, FrameEnd, SortKey};
@@ -23,64 +23,6 @@ use shardforge_value::types::numeric::Numeric;
 
 /// The rows of a frame in up to three ranges. Some may be empty.
 pub(crate) type FrameRows = [Range<usize>; 3];
-
-/// The stored rows of a partition. Its methods must be called with ascending row numbers.
-pub(crate) struct WindowPartition {
-    pub(crate) rows: PagedRows,
-    pub(crate) order: Vec<SortKey>,
-    /// The columns with the sort keys. The next one has the number of the row's group of peers.
-    keys: Range<usize>,
-    /// The last result of [`Self::peers`].
-    peers: Range<usize>,
-}
-
-impl WindowPartition {
-    pub(crate) fn new(order: Vec<SortKey>, width: usize) -> Self {
-        Self { rows: PagedRows::default(), keys: width..width + order.len(), order, peers: 0..0 }
-    }
-
-    pub(crate) fn clear(&mut self) {
-        (self.rows, self.peers) = (PagedRows::default(), 0..0);
-    }
-
-    /// Returns the number of the group that contains a row.
-    pub(crate) async fn group(&mut self, row: usize, run: &PlanState) -> Result<usize, SqlError> {
-        Ok(count_of(&self.rows.get(row, run).await?[self.keys.end]))
-    }
-
-    /// Returns the rows whose keys equal those of a row, including the row itself.
-    pub(crate) async fn peers(
-        &mut self,
-        row: usize,
-        run: &PlanState,
-    ) -> Result<Range<usize>, SqlError> {
-        if self.order.is_empty() {
-            return Ok(0..self.rows.len());
-        }
-        if self.peers.end <= row {
-            let group = self.group(row, run).await?;
-            let mut position = self.peers.end;
-            self.peers.start = self.skip_groups(&mut position, group, run).await?;
-            self.peers.end = self.skip_groups(&mut position, group + 1, run).await?;
-        }
-        Ok(self.peers.clone())
-    }
-
-    /// Moves `position` forward to the first row of a group, or to the end.
-    async fn skip_groups(
-        &mut self,
-        position: &mut usize,
-        group: usize,
-        run: &PlanState,
-    ) -> Result<usize, SqlError> {
-        let column = self.keys.end;
-        self.rows.skip_while(position, |row| count_of(&row[column]) < group, run).await
-    }
-}
-
-fn count_of(value: &Datum) -> usize {
-    value.as_i64().and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
-}
 
 /// The search for one end of the frames.
 #[derive(Default)]
@@ -110,12 +52,10 @@ impl FrameBound {
             false => (at + end_shift).saturating_add(count),
         };
         match (unit, end) {
-            (_, FrameEnd::Unbounded) => Ok(end_shift * partition.rows.len()),
-            (FrameUnit::Rows, _) => Ok(shifted(row).min(partition.rows.len())),
-            (_, FrameEnd::CurrentRow) => {
-                let peers = partition.peers(row, run).await?;
-                Ok(if self.is_end { peers.end } else { peers.start })
-            }
+            (_, FrameEnd::Unbounded) => partition.len_up_to(end_shift * usize::MAX, run).await,
+            (FrameUnit::Rows, _) => partition.len_up_to(shifted(row), run).await,
+            (_, FrameEnd::CurrentRow) if self.is_end => Ok(partition.peers(row, run).await?.end),
+            (_, FrameEnd::CurrentRow) => partition.first_peer(row, run).await,
             (FrameUnit::Groups, _) => {
                 let group = shifted(partition.group(row, run).await?);
                 partition.skip_groups(&mut self.position, group, run).await
@@ -130,11 +70,12 @@ impl FrameBound {
                 let wanted = [widened(wanted, key, self.is_end != sort.descending)];
                 // The bound of an inexact value is further from the row than that value.
                 let passes_equal = if is_exact { self.is_end } else { !precedes };
-                let is_before = |row: &Row| {
+                let keys = keys.clone();
+                let is_before = |by: &[SortKey], row: &Row| {
                     let order = order(by, &row[keys.clone()], &wanted);
                     order.is_lt() || passes_equal && order.is_eq()
                 };
-                rows.skip_while(&mut self.position, is_before, run).await
+                partition.skip_while(&mut self.position, is_before, run).await
             }
         }
     }
@@ -157,16 +98,23 @@ impl Frames {
         })
     }
 
-    /// Returns the frame of a row. It must not precede the row of the last call.
+    /// Returns the frame of a row. It must not precede the row of the last call. The frame may be cut after `rows_max` rows.
     pub(crate) async fn of(
         &mut self,
         frame: &Frame,
         row: usize,
+        rows_max: usize,
         partition: &mut WindowPartition,
         run: &PlanState,
     ) -> Result<FrameRows, SqlError> {
         let start = self.start.find(frame.unit, &frame.start, row, partition, run).await?;
-        let end = self.end.find(frame.unit, &frame.end, row, partition, run).await?.max(start);
+        let are_all_peers = frame.unit != FrameUnit::Rows && partition.order.is_empty();
+        let reaches_end =
+            frame.end == FrameEnd::Unbounded || are_all_peers && frame.end == FrameEnd::CurrentRow;
+        let end = match reaches_end && frame.exclusion == FrameExclusion::Nothing {
+            true => partition.len_up_to(start.saturating_add(rows_max), run).await?,
+            false => self.end.find(frame.unit, &frame.end, row, partition, run).await?.max(start),
+        };
         let omitted = match frame.exclusion {
             FrameExclusion::Nothing => return Ok([start..end, 0..0, 0..0]),
             FrameExclusion::CurrentRow => row..row + 1,

@@ -64,5 +64,6 @@ pub mod trigger;
 mod vector_search;
 pub mod waiting;
 mod window;
+mod window_partition;
 mod window_value;
 pub mod write;

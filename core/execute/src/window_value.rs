@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use crate::frame::{FrameRows, Frames, WindowPartition, no_argument, not_positive};
+use crate::frame::{FrameRows, Frames, no_argument, not_positive};
 use crate::run::PlanState;
+use crate::window_partition::WindowPartition;
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::WindowCall;
 use shardforge_value::aggregate::Accumulator;
@@ -47,19 +48,24 @@ impl WindowValue {
         if row == 0 {
             (self.frames, self.sum) = (Frames::new(&self.call.frame, run).await?, None);
         }
-        let count = partition.rows.len();
         let share = |part: usize, all: usize| Datum::Float8(part as f64 / all.max(1) as f64);
         Ok(match self.call.function {
             WindowFunction::RowNumber => int8(row + 1),
-            WindowFunction::Rank => int8(partition.peers(row, run).await?.start + 1),
+            WindowFunction::Rank => int8(partition.first_peer(row, run).await? + 1),
             WindowFunction::DenseRank => int8(partition.group(row, run).await? + 1),
-            WindowFunction::PercentRank => share(partition.peers(row, run).await?.start, count - 1),
-            WindowFunction::CumeDist => share(partition.peers(row, run).await?.end, count),
+            WindowFunction::PercentRank => {
+                let count = partition.len_up_to(usize::MAX, run).await?;
+                share(partition.first_peer(row, run).await?, count - 1)
+            }
+            WindowFunction::CumeDist => {
+                let count = partition.len_up_to(usize::MAX, run).await?;
+                share(partition.peers(row, run).await?.end, count)
+            }
             WindowFunction::Ntile => {
                 if row == 0 {
                     self.last = self.arg(0, row, partition, run).await?;
                 }
-                ntile(&self.last, row, count)?
+                ntile(&self.last, row, partition.len_up_to(usize::MAX, run).await?)?
             }
             WindowFunction::Lag | WindowFunction::Lead => self.moved(row, partition, run).await?,
             WindowFunction::FirstValue | WindowFunction::LastValue | WindowFunction::NthValue => {
@@ -100,7 +106,8 @@ impl WindowValue {
         let Some(offset) = offset else { return Ok(Datum::Null) };
         let offset = if self.call.function == WindowFunction::Lag { -offset } else { offset };
         let other = usize::try_from(row as i64 + offset).ok();
-        match other.filter(|other| *other < partition.rows.len()) {
+        let count = partition.len_up_to(other.map_or(0, |other| other + 1), run).await?;
+        match other.filter(|other| *other < count) {
             Some(other) => self.arg(0, other, partition, run).await,
             None if 2 < self.call.args.len() => self.arg(2, row, partition, run).await,
             None => Ok(Datum::Null),
@@ -114,17 +121,21 @@ impl WindowValue {
         partition: &mut WindowPartition,
         run: &PlanState,
     ) -> Result<Datum, SqlError> {
-        let ranges = self.frames.of(&self.call.frame, row, partition, run).await?;
+        let number = match self.call.function {
+            WindowFunction::FirstValue => 1,
+            WindowFunction::LastValue => usize::MAX,
+            _ => match self.arg(1, row, partition, run).await?.as_i64() {
+                None => return Ok(Datum::Null),
+                Some(number) if number <= 0 => return Err(not_positive("nth_value")),
+                Some(number) => usize::try_from(number).unwrap_or(usize::MAX),
+            },
+        };
+        let ranges = self.frames.of(&self.call.frame, row, number, partition, run).await?;
         let found = match self.call.function {
-            WindowFunction::FirstValue => nth(&ranges, 0),
             WindowFunction::LastValue => {
                 ranges.iter().rev().find(|range| !range.is_empty()).map(|range| range.end - 1)
             }
-            _ => match self.arg(1, row, partition, run).await?.as_i64() {
-                None => None,
-                Some(number) if number <= 0 => return Err(not_positive("nth_value")),
-                Some(number) => nth(&ranges, usize::try_from(number - 1).unwrap_or(usize::MAX)),
-            },
+            _ => nth(&ranges, number - 1),
         };
         match found {
             Some(other) => self.arg(0, other, partition, run).await,
@@ -143,7 +154,7 @@ impl WindowValue {
         let WindowFunction::Aggregate(aggregate) = &self.call.function else {
             return Err(no_argument());
         };
-        let wanted = self.frames.of(&self.call.frame, row, partition, run).await?;
+        let wanted = self.frames.of(&self.call.frame, row, usize::MAX, partition, run).await?;
         let mut added = wanted.clone();
         let mut kept = None;
         self.is_repeated = self.sum.as_ref().is_some_and(|(_, held)| *held == wanted);

@@ -170,7 +170,7 @@ def has_cycle(waits):
 
 def normalize(sql, outcome):
     """Returns an outcome with its rows sorted, unless the statement defines their order."""
-    is_ordered = sql.startswith("fetch") or (sql.startswith("select") and "order by" in sql)
+    is_ordered = sql.startswith(("fetch", "\\execute")) or (sql.startswith("select") and "order by" in sql)
     if is_ordered or sqlstate(outcome):
         return outcome
     return (*sorted(outcome[:-1]), *outcome[-1:])

@@ -170,6 +170,15 @@ def cursor(draw):
     return statements + ["close c"]
 
 
+def partial_read(draw):
+    """Fetches the first rows of a locking query from a portal, or from a cursor WITH HOLD."""
+    query = draw.ordered_query(draw.table()) + draw.row_lock()
+    more = draw.rng.choice((0, 0, 1))
+    if chance(draw.rng, 0.6):
+        return [f"\\execute {draw.rng.choice((1, 1, 2))} {query}", *["\\execute 1"] * more, "close c"]
+    return [f"declare c cursor with hold for select * from ({query}) locked", *["fetch c"] * (1 + more), "close c"]
+
+
 def do_block(draw):
     return [f"do {draw_body(draw, returns_value=False)}"]
 
@@ -200,7 +209,8 @@ FORMS = {
     schema_change: 4,
     advisory_lock: 2,
     cursor: 4,
+    partial_read: 2,
     do_block: 3,
     function_call: 3,
 }
-NEED_BLOCK = (table_lock, cursor)
+NEED_BLOCK = (table_lock, cursor, partial_read)

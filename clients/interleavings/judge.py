@@ -246,7 +246,7 @@ def phase_of_online_build(mismatch, postgres):
         only_locks = re.search(r" for (no key )?update|do update set [^;]* where a\.", code)
         table = re.search(r"concurrently on (\w+)", builds[mismatch.session()])[1]
         return "repeatable read" in code or bool(only_locks) and has_locked_row(mismatch, postgres, table)
-    has_snapshot = "declare c cursor" in code or list(outcomes.values()).count(WAITS) > 1
+    has_snapshot = "declare c cursor" in code or "\\execute" in code or list(outcomes.values()).count(WAITS) > 1
     return wanted == "waits" and (has_snapshot or mismatch.code()[-1].startswith("rollback to"))
 
 

@@ -28,6 +28,8 @@ class Table:
     partitions: dict[str, str] = field(default_factory=dict)
     # An empty table that can be attached beside the default partition.
     spare: str | None = None
+    # The only partition of the default partition, if that has one.
+    leaf: str | None = None
     is_u_unique: bool = False
     view: str | None = None
 
@@ -76,9 +78,13 @@ def add_table(rng, schema, name):
         sql += f" partition by {strategy} (id)"
         table.partitions = {f"{name}_a": bounds[0], f"{name}_b": bounds[1]}
         table.spare = f"{name}_c" if "default" in bounds else None
+        table.leaf = f"{name}_d" if table.spare and chance(rng, 0.25) else None
     schema.setup.append(sql)
     for partition, bound in table.partitions.items():
-        schema.setup.append(f"create table {partition} partition of {name} {bound}")
+        parts = " partition by range (id)" if table.leaf and bound == "default" else ""
+        schema.setup.append(f"create table {partition} partition of {name} {bound}{parts}")
+    if table.leaf:
+        schema.setup.append(f"create table {table.leaf} partition of {name}_b default")
     if table.spare:
         schema.setup.append(f"create table {table.spare} (like {name} including all)")
     schema.tables.append(table)

@@ -2,6 +2,7 @@
 
 from schema import KEYS, chance
 
+WINDOW_CALLS = ("row_number()", "rank()", "lag(id)", "lead(id)", "first_value(id)", "count(*)")
 ROW_LOCKS = ("update", "update", "no key update", "share", "key share")
 
 
@@ -26,7 +27,7 @@ class Statements:
         if table.view and chance(self.rng, 0.4):
             return table.view
         if table.partitions and chance(self.rng, 0.3):
-            return self.rng.choice(list(table.partitions))
+            return self.rng.choice([*table.partitions, *filter(None, [table.leaf])])
         return table.name
 
     def key(self):
@@ -140,11 +141,15 @@ class Statements:
                 query = f"select tableoid::regclass, id, v from {table.name} where {where}"
                 return query + self.row_lock()
             return f"select id, v from {self.relation(table)} where {where}{self.row_lock()}"
+        if chance(self.rng, 0.06):
+            locked = f"select v from {table.name} where id = n{self.row_lock()}"
+            inner = self.rng.choice((f"select sum(v) from ({locked}) locked", f"with locked as ({locked}) table locked"))
+            return f"select * from generate_series(1, 4) n, lateral ({inner}) found limit {self.rng.choice((1, 2))}"
         query = self.ordered_query(table, "note(id), v" if chance(self.rng, 0.15) else "id, v")
         limit = self.optional(0.3, f" limit {self.rng.choice((1, 2))}")
         if limit and chance(self.rng, 0.3):
             join = self.optional(0.4, ", lateral (select wanted.v offset 0) same")
-            number = self.optional(0.2, ", row_number() over ()")
+            number = self.optional(0.2, f", {self.rng.choice(WINDOW_CALLS)} over ()")
             return f"with wanted as ({query}{self.row_lock()}) select *{number} from wanted{join}{limit}"
         return query + limit + self.row_lock()
 

@@ -1,5 +1,6 @@
-"""A connection that sends a simple query and receives its answer later."""
+"""A connection that sends a query and receives its answer later."""
 
+import re
 import select
 import socket
 import struct
@@ -42,8 +43,7 @@ class Connection:
 
     def send(self, sql):
         """Sends a query without waiting for its answer."""
-        body = sql.encode() + b"\0"
-        self.socket.sendall(b"Q" + struct.pack("!i", len(body) + 4) + body)
+        self.socket.sendall(b"".join(kind + struct.pack("!i", len(body) + 4) + body for kind, body in messages(sql)))
         self.lines = []
         self.is_busy = True
 
@@ -72,6 +72,8 @@ class Connection:
             self.lines.append("|".join(column_values(body)))
         elif kind == b"C":
             self.lines.append(body[:-1].decode())
+        elif kind == b"s":
+            self.lines.append("SUSPENDED")
         elif kind == b"E":
             fields = {field[:1]: field[1:].decode() for field in body.split(b"\0")}
             self.lines = [f"ERROR {fields[b'C']}"]
@@ -98,6 +100,19 @@ class Connection:
         """Returns the rows and command tags of a query that must succeed."""
         self.send(sql)
         return self.wait(sql)
+
+
+def messages(sql):
+    """Returns the type and the body of each message of a step.
+
+    `\\execute N QUERY` opens the portal `c` and fetches N rows of it. Without a query it fetches further ones.
+    """
+    portal = re.fullmatch(r"\\execute (\d+) ?(.*)", sql)
+    if not portal:
+        return [(b"Q", sql.encode() + b"\0")]
+    count, query = portal.groups()
+    opening = [(b"P", b"\0" + query.encode() + bytes(3)), (b"B", b"c" + bytes(8))] if query else []
+    return [*opening, (b"E", b"c\0" + struct.pack("!i", int(count))), (b"S", b"")]
 
 
 def column_values(body):

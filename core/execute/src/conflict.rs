@@ -88,6 +88,8 @@ struct Lookup {
     outcomes: Vec<LockOutcome>,
     /// That row, if it is locked for DO UPDATE.
     existing: Option<Existing>,
+    /// Whether that row was deleted before DO UPDATE got its lock, at REPEATABLE READ.
+    has_lost_row: bool,
     locks: NewLocks,
 }
 
@@ -317,6 +319,9 @@ impl<'a> Upsert<'a> {
         proposal: Proposal,
         lookup: &Lookup,
     ) -> Result<Option<(Row, Option<Existing>)>, SqlError> {
+        if lookup.has_lost_row {
+            return Err(NOT_IN_SNAPSHOT.into());
+        }
         let Proposal { row, keys } = proposal;
         for (number, (_, lock)) in keys.iter().enumerate() {
             // A key without a row is no conflict. `found` is `None` if this statement has written the row, and for DO NOTHING.
@@ -626,10 +631,9 @@ impl<'a> Upsert<'a> {
         let txn = &context.open.txn;
         let is_update = self.plan.update.is_some();
         let Some(found) = outcome.found().cloned() else {
-            return match is_update && context.open.isolation == Isolation::RepeatableRead {
-                true => Err(NOT_IN_SNAPSHOT.into()),
-                false => Ok(false),
-            };
+            // The error comes in the turn of this row. A further lookup would find its key free.
+            lookup.has_lost_row = is_update && context.open.isolation == Isolation::RepeatableRead;
+            return Ok(lookup.has_lost_row);
         };
         let (at, wanted) = &proposal.keys[lookup.outcomes.len() - 1];
         if !is_update {

@@ -206,6 +206,7 @@ pub(crate) async fn maintain(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let open = &context.open;
+    open.use_snapshot();
     if !statement.skips_locked {
         await_named(statement, context).await?;
     }

@@ -114,13 +114,16 @@ pub(crate) async fn attach(
     if let Some(default) = default {
         lock_again(default, context).await?;
     }
-    for oid in [table.oid].into_iter().chain(default) {
-        lock_parts(oid, context).await?;
-    }
-    for oid in parent.foreign_keys.iter().map(|key| key.table).chain(default).chain([table.oid]) {
+    lock_parts(table.oid, context).await?;
+    for oid in parent.foreign_keys.iter().map(|key| key.table).chain([table.oid]) {
         foreign_key::raise_versions(oid, 0, context).await?;
     }
     foreign_key::lock_referring(parent.oid, context).await?;
+    // PostgreSQL locks the tables below the default partition last, when it checks their rows.
+    if let Some(default) = default {
+        lock_parts(default, context).await?;
+        foreign_key::raise_versions(default, 0, context).await?;
+    }
     link(parent.oid, table.oid, bound, context).await?;
     check_rows(
         table.oid,

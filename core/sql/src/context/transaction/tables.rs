@@ -178,9 +178,7 @@ impl OpenTransaction {
         services: &Services,
         change: LocalBoxFuture<'_, Result<T, SqlError>>,
     ) -> Result<T, SqlError> {
-        if !self.autocommit {
-            self.snapshot_use.set(SnapshotUse::Used);
-        }
+        self.use_snapshot();
         if !self.keeps_snapshot() || self.read_only.get() || self.txn.is_stale() {
             return change.await;
         }
@@ -229,6 +227,13 @@ impl OpenTransaction {
         }
         self.renew_catalog(services).await?;
         self.renew_authority(services).await
+    }
+
+    /// Fixes the snapshot of a block, so that it also stays during a wait for a table.
+    pub fn use_snapshot(&self) {
+        if !self.autocommit {
+            self.snapshot_use.set(SnapshotUse::Used);
+        }
     }
 
     /// Lets the next statement take the snapshot, unless an earlier one has. Call it in a statement that reads no rows.

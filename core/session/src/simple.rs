@@ -105,7 +105,7 @@ impl Session {
     /// Drops the cursors of the transaction. The portals of a failed block keep their names until it ends.
     fn stop_portals(&mut self, keeps_names: bool) {
         self.portals.retain(|portal| match &portal.state {
-            PortalState::Declared(cursor) => cursor.line.tracking.is_held.get(),
+            PortalState::Declared(cursor) if cursor.line.tracking.is_held.get() => true,
             _ => {
                 portal.state = PortalState::Done;
                 keeps_names

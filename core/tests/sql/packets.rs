@@ -110,6 +110,13 @@ fn the_tag_of_a_portal_counts_the_rows_of_the_last_execute() {
 }
 
 #[test]
+fn a_cursor_of_a_failed_block_keeps_its_name() {
+    let block = ClientRequest::Query("begin; declare k cursor for table p; select 1 / 0".into());
+    let answer = replies(&[block, execute("k", 1), ClientRequest::Sync]);
+    assert!(answer.contains("25P02"), "{answer}");
+}
+
+#[test]
 fn a_portal_locks_only_the_rows_that_are_fetched() {
     let mut world = World::new();
     let [worker, other] = [world.client(), world.client()];

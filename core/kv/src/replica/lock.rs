@@ -443,6 +443,11 @@ impl LockTable {
         }
     }
 
+    /// Returns the number of transactions that wait for a lock of this table.
+    pub fn waiter_count(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Whether a transaction has ended recently.
     pub fn has_ended(&self, txn: TxnId) -> bool {
         self.ended.contains(&txn)

@@ -19,6 +19,7 @@ use crate::shard::map::FIRST_EPOCH;
 use crate::step::channel::oneshot;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::limit;
+use smallvec::SmallVec;
 
 /// Space for the command's other fields, in bytes.
 const FRAME_BYTES: usize = 1_024;
@@ -271,6 +272,8 @@ impl Replica {
             self.watch_prepared(term);
         }
         self.watch_spills(term);
+        let waiters = self.leader.borrow().locks.waiter_count();
+        let mut senders = SmallVec::<_, 4>::new();
         for Tail { latch, ended, fence, sender, .. } in tails {
             if let Some(fence) = fence {
                 self.proposer.borrow_mut().end_fence(fence);
@@ -279,11 +282,17 @@ impl Replica {
                 self.leader.borrow_mut().locks.release(txn);
             }
             drop(latch);
-            if let Some(sender) = sender {
-                let _ = sender.send(result.clone());
-            }
+            senders.extend(sender);
         }
         self.propose_batches();
+
+        // The next holder of a lock goes first. The clients of this entry then get their answers while its commit is synced.
+        if self.leader.borrow().locks.waiter_count() < waiters {
+            self.ports.clock.pause().await;
+        }
+        for sender in senders {
+            let _ = sender.send(result.clone());
+        }
     }
 
     /// Proposes a scrub, in a log entry of its own.

@@ -231,6 +231,11 @@ impl Node {
         self.shared.host(shard).is_some_and(|host| host.group.lease_valid(now))
     }
 
+    /// Whether a replica is free to vote at `now`, for the simulator's checks.
+    pub fn may_vote(&self, shard: ShardId, now: Mono) -> bool {
+        self.shared.host(shard).is_some_and(|host| !host.group.keeps_promise(now))
+    }
+
     /// Returns how many requests this node has sent to the shards of peers, without the periodic ones.
     pub fn sent_requests(&self) -> u64 {
         self.shared.calls.sent.get()

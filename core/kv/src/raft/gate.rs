@@ -65,6 +65,11 @@ impl VoteGate {
         self.grant_until.get()
     }
 
+    /// Whether a leader may still count on this node not to vote.
+    pub(super) fn is_promised(&self, now: Mono) -> bool {
+        now < self.start_until.get() || now < self.grant_until.get()
+    }
+
     /// Whether this node may vote for the candidate of `ask`, or start an election if `ask` is `None`.
     /// `incarnation` is this node's current one.
     ///
@@ -72,7 +77,7 @@ impl VoteGate {
     /// may lack entries votes only for a candidate that has compared its log with those of all voters since
     /// this node started. Such a candidate has every committed entry that is left on any node.
     pub(super) fn allows(&self, now: Mono, incarnation: u64, ask: Option<&VoteAsk>) -> bool {
-        let promised = now < self.start_until.get() || now < self.grant_until.get();
+        let promised = self.is_promised(now);
         let transfer = ask.is_some_and(|ask| ask.transfer_from.is_some());
         let has_compared_all = ask.is_some_and(|ask| ask.longest_since == Some(incarnation));
         (self.is_trusted() || has_compared_all) && (transfer || !promised)

@@ -73,6 +73,11 @@ impl RaftGroup {
         now < end
     }
 
+    /// Whether this voter still refuses its vote at `now`, because a leader may have a lease.
+    pub fn keeps_promise(&self, now: Mono) -> bool {
+        self.0.gate.is_promised(now)
+    }
+
     /// Returns when this leader sent the last append that a quorum has acknowledged. `Mono::MAX` for a sole voter.
     pub(super) fn confirmed_at(&self) -> Option<Mono> {
         self.quorum_time(self.leads()?, |of| of.sent)

@@ -106,6 +106,15 @@ impl Dialogue {
     pub(super) fn receive(&self, world: &mut World) -> Option<Outcome> {
         // The leases of other cells are short, so the next statement must follow soon.
         let quick_polls = if 1 < world.hosts()[&self.node].config.cells { 20 } else { 0 };
+        self.receive_after(quick_polls, world)
+    }
+
+    /// As [`Self::receive`], but returns within a millisecond of an early outcome.
+    pub(super) fn receive_promptly(&self, world: &mut World) -> Option<Outcome> {
+        self.receive_after(500, world)
+    }
+
+    fn receive_after(&self, quick_polls: usize, world: &mut World) -> Option<Outcome> {
         for _ in (0..quick_polls).take_while(|_| self.exchange.borrow().outcome.is_none()) {
             world.run_for(Duration::from_millis(1));
         }

@@ -2,6 +2,7 @@
 //!
 //! A drill that misses its state passes. The checkers of single steps keep running.
 
+mod copies;
 mod damage;
 mod leases;
 mod old_disk;
@@ -35,7 +36,7 @@ use crate::scenario::Run;
 
 /// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
 /// Those that damage a log come last, and a fork ends the cluster.
-const DRILLS: [(Steps, f64); 22] = [
+const DRILLS: [(Steps, f64); 30] = [
     (quiet_commits, 0.3),
     (unknown_setval, 0.3),
     (transactions::unsettled_scan, 0.8),
@@ -43,6 +44,12 @@ const DRILLS: [(Steps, f64); 22] = [
     (transactions::orphaned_view, 0.2),
     (transactions::wide_reader, 0.25),
     (transactions::hot_row, 0.3),
+    (copies::read_after_write, 0.25),
+    (copies::snapshot_during_recall, 0.25),
+    (copies::read_after_revoke, 0.25),
+    (copies::kept_timestamp, 0.2),
+    (transactions::lost_locks, 0.2),
+    (transactions::unreported_commit, 0.25),
     (leases::uneven_timeouts, 0.25),
     (leases::restarted_voters, 0.25),
     (damage::slow_scrub, 0.25),
@@ -51,6 +58,8 @@ const DRILLS: [(Steps, f64); 22] = [
     (shards::stalled_split, 0.3),
     (transactions::silent_part, 0.25),
     (transactions::unknown_block, 0.25),
+    (leases::distant_leader, 0.2),
+    (prompt_restart, 0.25),
     (contradicting_log, 0.3),
     (long_detached_log, 0.3),
     (lost_entries, 0.3),
@@ -269,6 +278,22 @@ fn unknown_setval(Drill { world, leader, follower, .. }: Drill<'_>) -> Verdict {
             return Err(Violation::new(Checker::UniqueNumbers, what));
         }
     }
+    Ok(())
+}
+
+/// A leader loses power with entries that only its followers have, and is back before an election. It must not write others in their place.
+fn prompt_restart(Drill { world, leader, .. }: Drill<'_>) -> Verdict {
+    inject(world, Fault::SlowDisk(leader, SECOND / 10));
+    let writer = Dialogue::open(world, leader);
+    writer.send(&insert(7_000..7_008));
+    world.run_for(SECOND / 20);
+    if let Some(host) = world.host_mut(leader) {
+        host.disk.lose_unsynced();
+    }
+    world.crash(leader);
+    world.heal();
+    recover(world, leader, "a short loss of power")?;
+    ask(world, leader, &insert(7_008..7_016));
     Ok(())
 }
 

@@ -55,6 +55,72 @@ pub(super) fn unsettled_scan(drill: Drill<'_>) -> Verdict {
     Ok(())
 }
 
+/// No shard gets the outcome of a commit in parts, and they may be unable to ask each other. The rows must agree with the answer to the client.
+pub(super) fn unreported_commit(drill: Drill<'_>) -> Verdict {
+    const INSERT: &str = "INSERT INTO drill (k) VALUES (8001), (8002), (8003), (8004), (8005), (8006), (8007), (8008)";
+    let Drill { world, rng, mut limits, leader, follower, .. } = drill;
+    let has_duplicate = rng.chance(0.5);
+    if has_duplicate {
+        retry(world, &[format!("{} ON CONFLICT DO NOTHING", insert(8_008..8_009))])?;
+    }
+    limits.0.insert("commit_piece_bytes", [100; 3]);
+    world.limits = limits.of_machines();
+    let all = MessageFault::on(AffectedLinks::All, MessageHarm::Lose);
+    harm(world, MessageFault { kind: Some(PeerMessageKind::Settle), ..all });
+    if !has_duplicate {
+        harm(world, MessageFault { kind: Some(PeerMessageKind::Resolve), ..all });
+    }
+    let session = Dialogue::open(world, follower);
+    session.send(INSERT);
+    world.run_for(if has_duplicate { 5 * SECOND } else { 15 * SECOND });
+    world.heal();
+    let outcome = session.receive(world);
+    let Some(found) = count(world, leader, 8_001..8_008) else { return Ok(()) };
+    check_all_or_nothing(outcome, found, 7)
+}
+
+/// Fails unless the number of rows that were found agrees with the outcome of their insert.
+fn check_all_or_nothing(outcome: Option<Outcome>, found: usize, inserted: usize) -> Verdict {
+    let is_right = match &outcome {
+        Some(Outcome::Done { .. }) => found == inserted,
+        Some(Outcome::Failed { error, .. }) if error.state.as_str() != "40003" => found == 0,
+        _ => found == 0 || found == inserted, // the outcome is unknown
+    };
+    if !is_right {
+        let what =
+            format!("an insert of {inserted} rows gives {outcome:?}, and {found} rows exist");
+        return Err(Violation::new(Checker::Atomicity, what));
+    }
+    Ok(())
+}
+
+/// Open updates lose their locks with a leader, and another client updates the same rows. No increment may be lost.
+pub(super) fn lost_locks(Drill { world, leader, follower, .. }: Drill<'_>) -> Verdict {
+    const KEYS: std::ops::Range<u32> = 9_000..9_008;
+    let increment =
+        |key| format!("UPDATE drill SET n = coalesce(n, 0) + 1 WHERE k = {key} RETURNING n");
+    retry(world, &[format!("{} ON CONFLICT DO NOTHING", insert(KEYS))])?;
+    let sessions = Vec::from_iter(KEYS.map(|_| Dialogue::open(world, follower)));
+    let mut holders = Vec::new();
+    for (key, session) in KEYS.zip(&sessions) {
+        session.send(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", increment(key)));
+        holders.extend(rows_of(session.receive(world)).map(|value| (key, session, value)));
+    }
+    inject(world, Fault::Kill(leader, SECOND / 10));
+    world.run_for(SECOND);
+    recover(world, leader, "a restart")?;
+    for (key, session, value) in holders {
+        // The lock of a row in a shard with another leader still holds.
+        let other = ask(world, leader, &format!("SET lock_timeout = 50; {}", increment(key)));
+        session.send("COMMIT");
+        if rows_of(session.receive(world)).is_some() && rows_of(other).as_ref() == Some(&value) {
+            let what = format!("two increments of the row {key} have committed with {value:?}");
+            return Err(Violation::new(Checker::Answers, what));
+        }
+    }
+    Ok(())
+}
+
 /// From now on, the follower gets no outcome of its commits in the shard.
 fn lose_commit_replies(drill: &mut Drill<'_>) -> Verdict {
     let Drill { ref mut world, ref mut limits, shard, follower, .. } = *drill;
@@ -81,16 +147,7 @@ pub(super) fn silent_part(mut drill: Drill<'_>) -> Verdict {
     let outcome = ask(world, follower, &insert(4_000..4_008));
     world.heal();
     let Some(found) = count(world, leader, 4_000..4_008) else { return Ok(()) };
-    let is_right = match &outcome {
-        Some(Outcome::Done { .. }) => found == 8,
-        Some(Outcome::Failed { error, .. }) if error.state.as_str() != "40003" => found == 0,
-        _ => found == 0 || found == 8, // the outcome is unknown
-    };
-    if !is_right {
-        let what = format!("an insert of 8 rows gives {outcome:?}, and {found} rows exist");
-        return Err(Violation::new(Checker::Atomicity, what));
-    }
-    Ok(())
+    check_all_or_nothing(outcome, found, 8)
 }
 
 /// All points move, and a newer reader puts them into the graph of a vector index. An older reader must find the old ones.

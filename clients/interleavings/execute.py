@@ -80,7 +80,8 @@ class Server:
                 self.admin.query(f"select pg_terminate_backend({connection.pid})")
                 connection.close()
                 self.sessions[name] = Connection(connection.port)
-        statements = ["rollback", "close all", "select pg_advisory_unlock_all()", "reset all"]
+        statements = ["rollback", "reset session authorization", "reset role", "reset all"]
+        statements += ["close all", "deallocate all", "select pg_advisory_unlock_all()"]
         statements += self.settings + layout.settings()
         for connection in self.sessions.values():
             connection.query("; ".join(statements))

@@ -184,6 +184,12 @@ fn locks_that_make_no_sense_are_refused() {
         ("select * from t for update of u", "ERROR 42P01: relation \"u\" in FOR UPDATE clause"),
         ("select * from t x left join t y on true for update", "ERROR 0A000: FOR UPDATE cannot be"),
         ("select count(*) from t for update", "ERROR 0A000: FOR UPDATE is not allowed with agg"),
+        (
+            "select rank() over () from t for share",
+            "ERROR 0A000: FOR SHARE is not allowed with win",
+        ),
+        ("select from (select lag(a) over () from t) s for update", "ERROR 0A000: FOR UPDATE is"),
+        ("select generate_series(1, a) from t for update", "ERROR 0A000: FOR UPDATE is not"),
         ("select * from (select distinct a from t) s for update", "ERROR 0A000: FOR UPDATE is not"),
         ("select * from t x left join t y on true for update of x limit 1", "1|10|100|1|10|100\n"),
         (

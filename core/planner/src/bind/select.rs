@@ -98,9 +98,8 @@ impl Binder<'_> {
                 "aggregate functions are not allowed in a recursive query's recursive term";
             return Err(SqlError::new(sqlstate::INVALID_RECURSION, message));
         }
-        if let (true, Some(lock)) = (groups, locking.first()) {
-            return Err(not_lockable(lock, "aggregate functions"));
-        } else if query.is_cursor && !groups {
+        self.check_locked_items(locking, groups)?;
+        if query.is_cursor && !groups {
             self.add_row_ids(select, &mut parts.items);
         }
 
@@ -372,6 +371,25 @@ impl Binder<'_> {
             None => Ok(()),
             Some(what) => Err(not_lockable(lock, what)),
         }
+    }
+
+    /// Fails with 0A000 if a query with a locking clause calls a function whose result does not belong to one row of its tables.
+    fn check_locked_items(
+        &mut self,
+        locking: &[LockingClause],
+        groups: bool,
+    ) -> Result<(), SqlError> {
+        let Some(lock) = locking.first() else { return Ok(()) };
+        let level = self.level();
+        let what = match () {
+            () if groups => "aggregate functions",
+            () if !level.windows.is_empty() => "window functions",
+            () if level.sets.iter().any(Option::is_some) => {
+                "set-returning functions in the target list"
+            }
+            () => return Ok(()),
+        };
+        Err(not_lockable(lock, what))
     }
 }
 

@@ -72,7 +72,7 @@ pub(super) fn restarted_voters(Drill { world, rng, mut limits, .. }: Drill<'_>) 
     Ok(())
 }
 
-/// The followers of a distant leader stop to hear it. They restart, or their last answers come late. Its lease must end before their promises.
+/// The followers of a distant leader no longer receive its messages. They restart, or their last answers come late. Its lease must end before their promises.
 pub(super) fn distant_leader(Drill { world, rng, .. }: Drill<'_>) -> Verdict {
     /// The timeouts have followed a change of the distance after this time.
     const ADAPTED: Duration = Duration::from_secs(12);

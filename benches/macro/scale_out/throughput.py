@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
 """Measures whether more nodes serve more. Each node gets an equal small share of a core, so that one machine suffices.
 
-    SHARDFORGE_BIN=… benches/macro/scale_out/throughput.py [--clusters 3x12,6x12] [--loads read,update,web,tpcc] [--quota 0.2] [--secs 6] [--min 1.6]
+    SHARDFORGE_BIN=… benches/macro/scale_out/throughput.py [--clusters 1x1,3x1,6x1] [--loads read,update,web,tpcc] [--quota 0.2] [--turns 9] [--min 1.6]
 
 A cluster is NODESxSHARDS. `6x1` has the default of one shard. `:spread` levels the leaders by commands, and
 `:home` connects all clients to the leader of s0. Otherwise the clients connect evenly, and the server places the leaders.
 Before the measurements, updates run for up to `--settle` seconds, until the cluster has stopped to split and move shards.
+`1x1@PATH` runs another program than SHARDFORGE_BIN.
 
-The last line is the throughput of the last cluster to that of the first one, as the geometric mean of the loads.
-`bound` is the throughput at which the busiest node would use one core. With `--quota 0` the last line compares that.
+The clusters take turns of a second. The last lines compare each two of them: the median ratio of their turns for each load, and the geometric mean.
+`--min` applies to the last line. `bound` is the throughput at which the busiest node would use one core. With `--quota 0` the last lines compare that.
 `used` is the share of its quota that the busiest node has used. Below 0.85, waits or other processes were the limit.
 
 It needs psql and pgbench. A quota needs the right to create cgroups. The data is in TMPDIR, best a file system in memory.
@@ -17,6 +18,9 @@ It needs psql and pgbench. A quota needs the right to create cgroups. The data i
 import argparse
 import collections
 import contextlib
+import itertools
+import math
+import operator
 import os
 import pathlib
 import re
@@ -32,6 +36,8 @@ os.environ.update(PGHOST="127.0.0.1", PGUSER="postgres", PGDATABASE="postgres", 
 
 # An overloaded node moves or splits a shard every ten seconds.
 CALM_SECONDS = 22
+# The clients of a cluster continue at the same moment, so a turn is measured after a pause.
+RESUME_SECONDS, TURN_SECONDS = 0.3, 1
 
 # `beside` is a statement that runs at the leader of s0 meanwhile.
 Case = collections.namedtuple("Case", "script flags beside")
@@ -74,8 +80,9 @@ def until(condition, what, limit=180):
 class Cluster(contextlib.ExitStack):
     """Real nodes with the numbers 1 to `count`. All its processes and files end with the block."""
 
-    def __init__(self, count, port):
+    def __init__(self, count, port, name="", program=None):
         super().__init__()
+        self.name, self.program = name, program or os.environ["SHARDFORGE_BIN"]
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
         self.numbers, self.port, self.nodes, self.groups = range(1, count + 1), port, {}, {}
         self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
@@ -110,7 +117,7 @@ class Cluster(contextlib.ExitStack):
         files = ["--data", self.folder / f"n{node}", "--config", self.folder / "node.toml"]
         ports = ["--sql-addr", f"127.0.0.1:{self.port + node}", "--http-addr", "off", "--api-addr", "off"]
         with open(self.folder / f"n{node}.log", "w") as log:
-            self.nodes[node] = self.spawn(node, os.environ["SHARDFORGE_BIN"], "start", "--insecure", *role, *files, *ports, stdout=log, stderr=log)
+            self.nodes[node] = self.spawn(node, self.program, "start", "--insecure", *role, *files, *ports, stdout=log, stderr=log)
         # The reserve for a full disk would take 256 MiB of each node.
         until(lambda: "system/reserve holds" in pathlib.Path(log.name).read_text(), f"the start of node {node}", 60)
         os.truncate(self.folder / f"n{node}/system/reserve", 0)
@@ -121,7 +128,7 @@ class Cluster(contextlib.ExitStack):
     def operate(self, *command):
         """Runs a command of an operator at the first node. Returns whether it has succeeded."""
         quiet = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
-        return self.spawn(1, os.environ["SHARDFORGE_BIN"], *command, "--peer-addr", self.peer(1), **quiet).wait() == 0
+        return self.spawn(1, self.program, *command, "--peer-addr", self.peer(1), **quiet).wait() == 0
 
     def start(self, shards):
         peers, self.shards = ",".join(map(self.peer, self.numbers)), shards
@@ -195,8 +202,8 @@ class Cluster(contextlib.ExitStack):
                 (group / name).write_text(str(value))
 
     def processor_seconds(self):
-        fields = [pathlib.Path(f"/proc/{process.pid}/stat").read_text().rsplit(")")[-1].split() for process in self.nodes.values()]
-        return [(int(own[11]) + int(own[12])) / os.sysconf("SC_CLK_TCK") for own in fields]
+        # Linux derives the id of a process's clock from its own id.
+        return [time.clock_gettime(~process.pid << 3 | 2) for process in self.nodes.values()]
 
 
 Transaction = collections.namedtuple("Transaction", "number ms end")
@@ -221,26 +228,67 @@ class Bench:
         return [Transaction(int(row[1]), float(row[2].replace("failed", "inf")) / 1e3, int(row[4]) + int(row[5]) / 1e6) for row in rows]
 
 
-def measure(cluster, label, clients, flags):
-    """Runs pairs of a node and its scripts, prints a line, and returns the figure that is compared."""
-    # A transaction of TPC-C takes seconds here, and the first one of each client prepares 40 statements.
-    warm, secs = (seconds * (3 if "tpcc" in label else 1) for seconds in (flags.warm, flags.secs))
-    benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", warm + secs) for node, scripts in clients]
-    time.sleep(warm)
-    began, before = time.time(), cluster.processor_seconds()
-    time.sleep(secs)
-    ended, spent = time.time(), [now - then for now, then in zip(cluster.processor_seconds(), before)]
-    transactions = [own for bench in benches for own in bench.finish()]
-    failed = sum(own.ms == float("inf") for own in transactions)
-    count = max(1, sum(began <= own.end < ended and own.ms < float("inf") for own in transactions))
-    rate, bound, used = count / (ended - began), count / max(spent), max(spent) / (ended - began) / (flags.quota or 1)
-    shares = " ".join(f"{100 * own / sum(spent):.0f}" for own in spent)
-    print(f"{label:20} {rate:7.0f} {bound:7.0f} {1e6 * sum(spent) / count:8.0f} {1e6 / bound:10.0f} {used:5.2f} {failed:6}  {shares:18} {cluster.layout()}", flush=True)
-    return rate if flags.quota else bound
+Turn = collections.namedtuple("Turn", "began ended spent")
+
+
+class Contestant:
+    """The clients of one cluster, which run only in their turns."""
+
+    def __init__(self, cluster, clients, seconds, flags):
+        self.cluster, self.flags, self.turns = cluster, flags, []
+        self.benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", seconds) for node, scripts in clients]
+
+    def signal(self, number):
+        for bench in self.benches:
+            bench.process.send_signal(number)
+
+    def take_turn(self):
+        self.signal(signal.SIGCONT)
+        time.sleep(RESUME_SECONDS)
+        began, before = time.time(), self.cluster.processor_seconds()
+        time.sleep(TURN_SECONDS)
+        self.turns.append(Turn(began, time.time(), [now - then for now, then in zip(self.cluster.processor_seconds(), before)]))
+        self.signal(signal.SIGSTOP)
+
+    def report(self, label):
+        """Prints a line, and returns the figure of each turn."""
+        transactions = [own for bench in self.benches for own in bench.finish()]
+        ends = [own.end for own in transactions if own.ms < float("inf")]
+        counts = [max(1, sum(turn.began <= end < turn.ended for end in ends)) for turn in self.turns]
+        count, seconds = sum(counts), sum(turn.ended - turn.began for turn in self.turns)
+        spent = [sum(of_node) for of_node in zip(*(turn.spent for turn in self.turns))]
+        bound, used = count / max(spent), max(spent) / seconds / (self.flags.quota or 1)
+        shares = " ".join(f"{100 * own / sum(spent):.0f}" for own in spent)
+        figures = f"{count / seconds:7.0f} {bound:7.0f} {1e6 * sum(spent) / count:8.0f} {1e6 / bound:10.0f} {used:5.2f} {len(transactions) - len(ends):6}"
+        print(f"{label:20} {figures}  {shares:18} {self.cluster.layout()}", flush=True)
+        return [count / (turn.ended - turn.began if self.flags.quota else max(turn.spent)) for count, turn in zip(counts, self.turns)]
+
+
+def measure(clusters, load, flags):
+    """Lets the clusters take turns, so that a slow moment of the machine hits all. Returns the figures of each one's turns."""
+    # The first transaction of each client of TPC-C prepares 40 statements.
+    warm = flags.warm * (3 if load == "tpcc" else 1)
+    seconds = math.ceil(len(clusters) * (warm + flags.turns * (RESUME_SECONDS + TURN_SECONDS + 0.02)) + 0.5)
+    contestants = []
+    for cluster in clusters:
+        contestants.append(Contestant(cluster, clients_of(cluster, load), seconds - len(contestants) * warm, flags))
+        time.sleep(warm)
+        contestants[-1].signal(signal.SIGSTOP)
+    for _, contestant in itertools.product(range(flags.turns), contestants):
+        contestant.take_turn()
+    for contestant in contestants:
+        contestant.signal(signal.SIGCONT)
+    return [contestant.report(f"{contestant.cluster.name} {load}") for contestant in contestants]
+
+
+def clients_of(cluster, load):
+    """Returns pairs of a node and the scripts of its clients."""
+    nodes = [cluster.leaders()[0] if cluster.name.endswith(":home") else node for node in cluster.numbers]
+    return [(node, [CASES[case].script for case in LOADS[load]]) for node in nodes]
 
 
 def await_placement(cluster, clients, flags):
-    """Runs a load until neither shards nor leaders have changed for `CALM_SECONDS`, up to a limit. Returns the seconds."""
+    """Runs a load until neither shards nor leaders have changed for `CALM_SECONDS`, up to a limit. Pins them, and returns the seconds."""
     benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", flags.settle + 10) for node, scripts in clients]
     began = changed = time.monotonic()
     placement = None
@@ -248,6 +296,7 @@ def await_placement(cluster, clients, flags):
         time.sleep(1)
         if placement != (placement := cluster.leaders()):
             changed = time.monotonic()
+    cluster.pin()
     for bench in benches:
         if bench.process.poll():
             bench.finish()
@@ -262,28 +311,32 @@ def parse(description, defaults):
     return parser.parse_args()
 
 
+def prepare(cluster, shards, flags):
+    """Starts a cluster, and lets it place its shards under load. It keeps that placement while other clusters have their turns."""
+    cluster.start(shards)
+    cluster.sql(SCHEMA, cluster.leaders()[0])
+    if cluster.name.endswith(":spread"):
+        cluster.spread()
+    if flags.quota:
+        cluster.limit(flags.quota)
+    if flags.settle and cluster.numbers[1:] and not cluster.name.endswith(":spread"):
+        print(f"{cluster.name}: {await_placement(cluster, clients_of(cluster, 'update'), flags):.0f} s of updates for the placement", flush=True)
+
+
 def main():
-    flags = parse(__doc__, dict(clusters="3x12,6x12", loads=",".join(LOADS), quota=0.2, clients=16, settle=120, warm=3, secs=6, port=31000, min=0.0))
-    names, loads, figures = flags.clusters.split(","), flags.loads.split(","), {}
-    print(f"{'cluster and load':20}     tps   bound  all, us busiest, us used failed  {'% of the time':18} leaders")
-    for name in names:
-        count, shards, mode = re.fullmatch(r"(\d+)x(\d+)(?::(spread|home))?", name).groups()
-        with Cluster(int(count), flags.port) as cluster:
-            cluster.start(int(shards))
-            cluster.sql(SCHEMA, cluster.leaders()[0])
-            if mode == "spread":
-                cluster.spread()
-            if flags.quota:
-                cluster.limit(flags.quota)
-            nodes = [cluster.leaders()[0] if mode == "home" else node for node in cluster.numbers]
-            clients = {load: [(node, [CASES[case].script for case in cases]) for node in nodes] for load, cases in LOADS.items()}
-            if flags.settle and cluster.numbers[1:]:
-                print(f"{name}: {await_placement(cluster, clients['update'], flags):.0f} s of updates for the placement", flush=True)
-            for load in loads:
-                figures[name, load] = measure(cluster, f"{name} {load}", clients[load], flags)
-    ratios = {load: figures[names[-1], load] / figures[names[0], load] for load in loads}
-    mean = statistics.geometric_mean(ratios.values())
-    print(f"{names[-1]} to {names[0]}:", *(f"{load} {ratio:.2f}," for load, ratio in ratios.items()), f"mean {mean:.2f}")
+    flags = parse(__doc__, dict(clusters="1x1,3x1,6x1", loads=",".join(LOADS), quota=0.2, clients=16, settle=120, warm=2, turns=9, port=31000, min=0.0))
+    with contextlib.ExitStack() as stack:
+        clusters = []
+        for number, description in enumerate(flags.clusters.split(",")):
+            name, count, shards, program = re.fullmatch(r"((\d+)x(\d+)(?::spread|:home)?)(?:@(.+))?", description).groups()
+            clusters.append(stack.enter_context(Cluster(int(count), flags.port + 100 * number, name, program)))
+            prepare(clusters[-1], int(shards), flags)
+        print(f"{'cluster and load':20}     tps   bound  all, us busiest, us used failed  {'% of the time':18} leaders")
+        figures = {load: measure(clusters, load, flags) for load in flags.loads.split(",")}
+    for earlier, later in itertools.combinations(range(len(clusters)), 2):
+        ratios = {load: statistics.median(map(operator.truediv, turns[later], turns[earlier])) for load, turns in figures.items()}
+        mean = statistics.geometric_mean(ratios.values())
+        print(f"{clusters[later].name} to {clusters[earlier].name}:", *(f"{load} {ratio:.2f}," for load, ratio in ratios.items()), f"mean {mean:.2f}")
     sys.exit(mean < flags.min)
 
 

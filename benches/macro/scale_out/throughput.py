@@ -5,7 +5,7 @@
 
 A cluster is NODESxSHARDS. `6x1` has the default of one shard. `:spread` levels the leaders by commands, and
 `:home` connects all clients to the leader of s0. Otherwise the clients connect evenly, and the server places the leaders.
-Before the measurements, updates run for up to `--settle` seconds, until the cluster has stopped to split and move shards.
+Before its measurement, each load runs for up to `--settle` seconds, until the cluster has stopped to split and move shards.
 `1x1@PATH` runs another program than SHARDFORGE_BIN.
 
 The clusters take turns of a second. The last lines compare each two of them: the median ratio of their turns for each load, and the geometric mean.
@@ -171,9 +171,14 @@ class Cluster(contextlib.ExitStack):
         led, home = self.led(), self.leaders()[0]
         return " ".join(f"{led[node]}{'*' * (node == home)}" for node in self.numbers)
 
-    def pin(self):
-        self.configure("sharding.leaders_follow_clients = false")
-        until(lambda: all(self.sql("show sharding.leaders_follow_clients", node) in ("off", "false") for node in self.numbers), "the setting")
+    def places_shards(self):
+        """Whether a load can split or move its shards."""
+        return not self.name.endswith(":spread") and (3 < len(self.numbers) or 1 < min(len(self.numbers), self.shards))
+
+    def pin(self, is_pinned=True):
+        self.configure(f"sharding.leaders_follow_clients = {'false' if is_pinned else 'true'}")
+        is_shown = lambda node: is_pinned == (self.sql("show sharding.leaders_follow_clients", node) in ("off", "false"))
+        until(lambda: all(map(is_shown, self.numbers)), "the setting")
 
     def spread(self):
         """Gives each shard to the voter that has got the fewest so far."""
@@ -223,7 +228,7 @@ class Bench:
         """Returns the transactions. One that has failed with 40001 or 40P01 has an infinite time."""
         self.output = self.process.communicate(timeout=limit)[0]
         if self.process.returncode:
-            sys.exit(self.output)
+            sys.exit(f"pgbench has ended with {self.process.returncode}: {self.output}")
         rows = [line.split() for log in self.folder.glob("pgbench_log.*") for line in log.read_text().splitlines()]
         return [Transaction(int(row[1]), float(row[2].replace("failed", "inf")) / 1e3, int(row[4]) + int(row[5]) / 1e6) for row in rows]
 
@@ -269,6 +274,9 @@ def measure(clusters, load, flags):
     # The first transaction of each client of TPC-C prepares 40 statements.
     warm = flags.warm * (3 if load == "tpcc" else 1)
     seconds = math.ceil(len(clusters) * (warm + flags.turns * (RESUME_SECONDS + TURN_SECONDS + 0.02)) + 0.5)
+    for cluster in clusters:
+        if flags.settle and cluster.places_shards():
+            print(f"{cluster.name} {load}: {await_placement(cluster, clients_of(cluster, load), flags):.0f} s for the placement", file=sys.stderr)
     contestants = []
     for cluster in clusters:
         contestants.append(Contestant(cluster, clients_of(cluster, load), seconds - len(contestants) * warm, flags))
@@ -288,8 +296,13 @@ def clients_of(cluster, load):
 
 
 def await_placement(cluster, clients, flags):
-    """Runs a load until neither shards nor leaders have changed for `CALM_SECONDS`, up to a limit. Pins them, and returns the seconds."""
-    benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", flags.settle + 10) for node, scripts in clients]
+    """Runs a load until neither shards nor leaders have changed for `CALM_SECONDS`, up to a limit. Returns the seconds.
+
+    It then pins the leaders. They would gather while another cluster has its turn.
+    """
+    benches = [Bench(cluster, node, scripts, "-c", flags.clients, "-T", flags.settle + 60) for node, scripts in clients]
+    time.sleep(flags.warm)
+    cluster.pin(False)
     began = changed = time.monotonic()
     placement = None
     while time.monotonic() < min(changed + CALM_SECONDS, began + flags.settle):
@@ -312,15 +325,12 @@ def parse(description, defaults):
 
 
 def prepare(cluster, shards, flags):
-    """Starts a cluster, and lets it place its shards under load. It keeps that placement while other clusters have their turns."""
     cluster.start(shards)
     cluster.sql(SCHEMA, cluster.leaders()[0])
     if cluster.name.endswith(":spread"):
         cluster.spread()
     if flags.quota:
         cluster.limit(flags.quota)
-    if flags.settle and cluster.numbers[1:] and not cluster.name.endswith(":spread"):
-        print(f"{cluster.name}: {await_placement(cluster, clients_of(cluster, 'update'), flags):.0f} s of updates for the placement", flush=True)
 
 
 def main():

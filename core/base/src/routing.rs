@@ -30,6 +30,8 @@ impl IndexRef {
 pub enum Route {
     /// The shard of this hash: all requested rows have it in common.
     Hash(u16),
+    /// The shards of two hashes: each requested row has one of them.
+    Either([u16; 2]),
     /// All data shards.
     All,
 }

@@ -31,6 +31,7 @@ use shardforge_value::expr::Expr;
 mod counting;
 mod nearest;
 pub(crate) mod partitions;
+mod serial_groups;
 mod spans;
 mod values;
 
@@ -105,6 +106,11 @@ impl Scanner {
             return Ok(scanner);
         }
         scanner.steps = steps_of(&scan.access, access, run).await?;
+        if let Some(routing) = access.descriptor.serial_routing
+            && run.context.open.txn.has_several_shards()
+        {
+            scanner.narrow_first_span(routing);
+        }
         if let (Some(actual), Some(Step::Search(search))) =
             (&scan.actual, scanner.steps.front_mut())
         {

@@ -40,6 +40,7 @@ mod schema;
 mod scripts;
 mod segments;
 mod sequences;
+mod serial_keys;
 mod shard_keys;
 mod shards;
 mod smoke;

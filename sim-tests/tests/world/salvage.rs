@@ -22,8 +22,7 @@ fn start(seed: u64, nodes: u32, shards: u32) -> World {
     (cluster.config.log_keep_entries, cluster.config.tuning.log_flush_entries) = (20, 40);
     let mut world = World::new(seed, &cluster, &FaultPlan::none(), Trace::recording());
     world.init();
-    let table =
-        "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t SELECT FROM generate_series(1, 100)";
+    let table = "CREATE TABLE t (id serial PRIMARY KEY) WITH (shard_key = id); INSERT INTO t SELECT FROM generate_series(1, 100)";
     Puppet::at(&mut world, 1).run(&mut world, table);
     settle(&mut world, nodes as usize);
     world

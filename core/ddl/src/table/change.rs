@@ -575,7 +575,7 @@ impl<'a> TableChange<'a> {
         // A rewritten table gets a new id, and so new storage.
         if rewrites {
             store_under_key(&mut self.new);
-            shard_key::choose(&mut self.new)?;
+            shard_key::choose_for_new_storage(&mut self.new)?;
             self.new.indexes.iter_mut().for_each(|index| index.options.collation.renew());
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);

@@ -386,7 +386,7 @@ impl<'a> Draft<'a> {
         self.copy_indexes(&taken).await?;
         self.table.indexes.iter_mut().for_each(|index| index.options.collation.renew());
         collation::set_index_collations(&mut self.table, self.context)?;
-        super::shard_key::choose(&mut self.table)?;
+        super::shard_key::choose_for_new_storage(&mut self.table)?;
         statistics::name_copies(&mut self.table, self.context).await?;
         partition_rules::check_table(&self.table)?;
 

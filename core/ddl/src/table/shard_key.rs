@@ -2,10 +2,15 @@
 //!
 //! See `docs/decisions/1450-shard-keys.md`.
 
+use std::num::NonZeroU16;
+
 use crate::parameters::invalid;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::knob;
 use shardforge_parser::ast::StorageOption;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::serial_routing::SerialRouting;
+use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::SHARD_KEY;
 use shardforge_value::types::DataType;
 
@@ -25,6 +30,23 @@ pub(crate) fn choose(table: &mut TableDescriptor) -> Result<(), SqlError> {
         None => table.primary().map(|key| key.columns[0].column),
     };
     table.shard_key = Vec::from_iter(ordinal);
+    Ok(())
+}
+
+/// As [`choose`], for a table that gets new storage. It also sets [`TableDescriptor::serial_routing`].
+pub(crate) fn choose_for_new_storage(table: &mut TableDescriptor) -> Result<(), SqlError> {
+    choose(table)?;
+    let is_serial = match table.primary().map(|key| &key.columns[..]) {
+        Some([key]) if !key.descending && table.named_shard_key().is_none() => {
+            let column = &table.columns[usize::from(key.column)];
+            matches!(column.ty, DataType::Int2 | DataType::Int4 | DataType::Int8)
+                && column.default.as_ref().is_some_and(StoredSql::is_next_value)
+        }
+        _ => false,
+    };
+    let group_size = NonZeroU16::new(knob::serial_group_size()).filter(|_| is_serial);
+    table.serial_routing = group_size
+        .map(|group_size| SerialRouting { group_size, near_groups: knob::serial_groups_near() });
     Ok(())
 }
 

@@ -358,6 +358,10 @@ knobs! {
     object_block: u64 = 32, 1..=8;
     /// Object numbers are below this one. The higher bits mark the OIDs of array types.
     objects_end: u64 = 1 << 30, 1 << 29..=1 << 30;
+    /// So many consecutive values of a serial key have one hash.
+    serial_group_size: u16 = 64, 1..=8;
+    /// So many of the first such groups of a table have neighbouring hashes.
+    serial_groups_near: u16 = 1_024, 0..=16;
     /// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
     sequence_block: i64 = 64, 1..=16;
     /// A block that is used up within this time is followed by one of twice its size, up to a limit.

@@ -98,7 +98,7 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(u32, u64, i64, usize);
+numbers!(u16, u32, u64, i64, usize);
 
 /// Declares a function for each knob, and the list of all.
 macro_rules! knobs {

@@ -190,6 +190,13 @@ impl ShardMap {
     pub fn route(&self, index_ref: IndexRef, route: Route) -> SmallVec<ShardId, 1> {
         match route {
             Route::Hash(hash) => SmallVec::from([self.route_row(index_ref, hash)]),
+            Route::Either([one, other]) => {
+                let ascending = [one.min(other), one.max(other)];
+                let mut shards =
+                    SmallVec::from(ascending.map(|hash| self.route_row(index_ref, hash)));
+                shards.dedup();
+                shards
+            }
             Route::All if index_ref.is_system() => SmallVec::from([SYSTEM_SHARD]),
             Route::All => self.shards[1..].iter().map(|shard| shard.id).collect(),
         }

@@ -22,6 +22,7 @@ use super::objects::{MaterializedView, TypeRules};
 use super::partition::{ParentTable, Partitioning};
 use super::publication::PublicationEntry;
 use super::routine::TriggerDescriptor;
+use super::serial_routing::SerialRouting;
 use super::stored::StoredSql;
 use super::subscription::Subscription;
 use super::tuning::{ColumnTuning, TableTuning};
@@ -262,6 +263,9 @@ pub struct TableDescriptor {
     /// the parameter `shard_key`. The hidden key is hashed then.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shard_key: Vec<u16>,
+    /// Set if the primary key took its values from a sequence when the storage was created.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub serial_routing: Option<SerialRouting>,
     /// Id for the next index that is created with the table.
     pub next_index: u32,
     /// Its CHECK constraints.
@@ -357,6 +361,7 @@ impl TableDescriptor {
             indexes: Vec::new(),
             hidden_rowid: true,
             shard_key: Vec::new(),
+            serial_routing: None,
             next_index: 1,
             checks: Vec::new(),
             dropped: Vec::new(),

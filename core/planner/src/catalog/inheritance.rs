@@ -44,6 +44,7 @@ impl TableDescriptor {
             indexes: Vec::new(),
             hidden_rowid: true,
             shard_key: Vec::new(),
+            serial_routing: None,
             checks: Vec::new(),
             ..self.clone()
         };

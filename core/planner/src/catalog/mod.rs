@@ -29,6 +29,7 @@ pub mod renumber;
 pub mod routine;
 pub mod routine_form;
 pub mod security;
+pub mod serial_routing;
 pub mod snapshot;
 pub mod standard_domains;
 pub mod statistics;

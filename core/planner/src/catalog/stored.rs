@@ -26,6 +26,8 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::compound::Compound;
 use shardforge_value::types::type_table::oid;
 
+const NEXT_VALUE: &str = "nextval(";
+
 /// An expression or query in a descriptor.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -154,11 +156,15 @@ impl StoredSql {
         self.resolved.objects.keys().any(|mention| mention.kind == MentionKind::Collation)
     }
 
+    /// Whether the text begins with a call of `nextval`.
+    pub fn is_next_value(&self) -> bool {
+        self.text.get(..NEXT_VALUE.len()).is_some_and(|call| call.eq_ignore_ascii_case(NEXT_VALUE))
+    }
+
     /// Returns the default with which a column takes the next value of a sequence.
     pub fn next_value(sequence: u32) -> Self {
-        const CALL: &str = "nextval(";
-        let mut stored = Self::from(format!("{CALL}'{sequence}'::regclass)").as_str());
-        let positions = [CALL.len() as u32 + 1].into();
+        let mut stored = Self::from(format!("{NEXT_VALUE}'{sequence}'::regclass)").as_str());
+        let positions = [NEXT_VALUE.len() as u32 + 1].into();
         let literal = StoredLiteral { value: sequence.to_le_bytes().into(), positions };
         stored.resolved.literals.insert((sequence.to_string(), oid::REGCLASS, -1), literal);
         stored

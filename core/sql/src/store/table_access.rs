@@ -11,7 +11,7 @@
 //! the same values have the same entry key, and the second one is a duplicate.
 //!
 //! The hash of a row is that of its shard key. The hash of an entry is that of its first column, unless the index contains
-//! a column that the parameter `shard_key` names.
+//! a column that the parameter `shard_key` names. A table with a serial key derives both in [its own way](shardforge_planner::catalog::serial_routing).
 
 use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
@@ -189,11 +189,30 @@ impl TableAccess {
 
     fn shard_hash(&self, row: &[Datum]) -> u16 {
         match self.descriptor.shard_key.as_slice() {
-            [one] => hash16(std::slice::from_ref(&row[usize::from(*one)])),
+            [one] => self.key_hash(std::slice::from_ref(&row[usize::from(*one)])),
             many => {
                 let columns: Vec<_> = many.iter().map(|at| row[usize::from(*at)].clone()).collect();
                 hash16(&columns)
             }
+        }
+    }
+
+    /// Returns the hash of a row with these values in its sharding columns.
+    #[inline]
+    fn key_hash(&self, values: &[Datum]) -> u16 {
+        match (self.descriptor.serial_routing, values) {
+            (Some(routing), [key]) => routing.row_hash(key),
+            _ => hash16(values),
+        }
+    }
+
+    /// Returns the hash of the entries of a secondary index with this value at its [`Self::routing_position`].
+    #[inline]
+    fn hash_in(&self, index: &IndexDescriptor, value: &Datum) -> u16 {
+        let value = &*keyed(index, value);
+        match self.descriptor.serial_routing {
+            Some(routing) if index.options.is_ordinary() => routing.entry_hash(value),
+            _ => hash16(std::slice::from_ref(value)),
         }
     }
 
@@ -211,7 +230,7 @@ impl TableAccess {
             at.and_then(|at| values.get(at)).cloned()
         };
         let sharding: Option<SmallVec<_, 2>> = self.descriptor.shard_key.iter().map(of).collect();
-        let route = sharding.map_or(Route::All, |columns| Route::Hash(hash16(&columns)));
+        let route = sharding.map_or(Route::All, |columns| Route::Hash(self.key_hash(&columns)));
         (key.into(), route)
     }
 
@@ -285,12 +304,12 @@ impl TableAccess {
     pub fn complete_key(&self, index: &IndexDescriptor, values: &[Datum]) -> RoutedKey {
         if !index.primary {
             let routing = self.routing_position(index).map(|at| &values[at]);
-            let hash = routing.map_or_else(|| hash16(&[]), |value| hash_in(index, value));
+            let hash = routing.map_or_else(|| hash16(&[]), |value| self.hash_in(index, value));
             return (self.index_prefix(index, values).into(), hash);
         }
         match self.point(values) {
             (key, Route::Hash(hash)) => (key, hash),
-            (_, Route::All) => unreachable!("the primary key contains the sharding columns"),
+            _ => unreachable!("the primary key contains the sharding columns"),
         }
     }
 
@@ -321,8 +340,8 @@ impl TableAccess {
     pub fn hash_of_entry(&self, index: &IndexDescriptor, key: &Key) -> Result<u16, CodecError> {
         Ok(match self.routing_position(index) {
             None => hash16(&[]),
-            Some(0) => hash_in(index, &self.first_key_value(index, key)?),
-            Some(at) => hash_in(index, &self.key_values(index, key)?[at]),
+            Some(0) => self.hash_in(index, &self.first_key_value(index, key)?),
+            Some(at) => self.hash_in(index, &self.key_values(index, key)?[at]),
         })
     }
 
@@ -332,7 +351,7 @@ impl TableAccess {
             return self.point(values).1;
         }
         let routing = self.routing_position(index).and_then(|at| values.get(at));
-        routing.map_or(Route::All, |value| Route::Hash(hash_in(index, value)))
+        routing.map_or(Route::All, |value| Route::Hash(self.hash_in(index, value)))
     }
 
     /// Returns the entry of a row in a secondary index.
@@ -372,7 +391,7 @@ impl TableAccess {
             included::append(&mut key, &self.descriptor, index, row);
         }
         let routing = self.routing_position(index).and_then(|at| values.nth(at));
-        let hash = routing.map_or_else(|| hash16(&[]), |value| hash_in(index, value));
+        let hash = routing.map_or_else(|| hash16(&[]), |value| self.hash_in(index, value));
         Ok(IndexEntry { key: checked(key, "index row")?, hash, row: suffix })
     }
 
@@ -496,11 +515,6 @@ fn keyed<'v>(index: &IndexDescriptor, value: &'v Datum) -> Cow<'v, Datum> {
     }
 }
 
-#[inline]
-fn hash_in(index: &IndexDescriptor, value: &Datum) -> u16 {
-    hash16(std::slice::from_ref(&*keyed(index, value)))
-}
-
 /// Returns the values of columns that are missing in a stored row. Empty if they are all NULL.
 fn defaults(table: &TableDescriptor) -> Vec<Datum> {
     if table.columns.iter().all(|column| column.missing.is_none()) {
@@ -543,7 +557,7 @@ pub fn lock_failure(failure: TxnError, wait: LockWait, table: &str) -> SqlError 
 fn hash_of_route(route: Route) -> Result<u16, SqlError> {
     match route {
         Route::Hash(hash) => Ok(hash),
-        Route::All => {
+        Route::Either(_) | Route::All => {
             let message = "a key without its sharding columns";
             Err(SqlError::new(sqlstate::INTERNAL_ERROR, message))
         }

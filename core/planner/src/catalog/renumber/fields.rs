@@ -69,7 +69,7 @@ fields! {
         follow(indexes, checks, dropped, foreign_keys, triggers, materialized, partitioning, parent)
         follow(detaching)
         follow(inheritance, members, tuning, of_type, jobs),
-        keep(version, schema, name, hidden_rowid, shard_key, next_index, skips_references, gaps, published, upgrade_test);
+        keep(version, schema, name, hidden_rowid, shard_key, serial_routing, next_index, skips_references, gaps, published, upgrade_test);
     ColumnDescriptor: follow(ty, default, rules, tuning),
         keep(id, name, nullable, generated, missing, repeats_default);
     ColumnTuning: follow(collation), keep(parameters, statistics, storage, compression);

@@ -33,6 +33,8 @@ pub(super) struct Leaders {
     pub(super) rate: Cell<u64>,
     /// The node that should lead, and since when.
     centre: Cell<Option<(NodeId, Mono)>>,
+    /// The shards for which the centre has lately had no time, and when that was last so.
+    kept_at: RefCell<BTreeMap<ShardId, Mono>>,
     /// The last value of `Input::LoadMeasured`.
     pub(super) load_percent: Cell<u8>,
     /// The start of the overload, or the time at which it was last relieved.
@@ -92,7 +94,11 @@ pub(super) fn check(shared: &Rc<Shared>) {
     let (moves, reason): (Vec<_>, _) = match centre {
         _ if is_away => (shards.iter().filter_map(to_home).collect(), "it is in the home region"),
         Some(centre) if !is_overloaded => {
-            (balance.gathered(centre), "it begins more transactions, or leads s0")
+            let fitting = balance.gathered(centre);
+            (
+                lasting_moves(shared, centre, &shards, fitting),
+                "it begins more transactions, or leads s0",
+            )
         }
         _ => (balance.spread(), "this node is overloaded"),
     };
@@ -147,6 +153,23 @@ fn lasting_centre(shared: &Shared, centre: Option<NodeId>) -> Option<NodeId> {
     let since = known.get().filter(|(node, _)| Some(*node) == centre).map(|(_, at)| at);
     known.set(centre.map(|centre| (centre, since.unwrap_or(now))));
     centre.filter(|_| since.is_some_and(|at| knob::leader_move_after() <= now.since(at)))
+}
+
+/// Returns the moves for which the centre has had time for long enough. So a short pause of the load moves no shard.
+fn lasting_moves(
+    shared: &Shared,
+    centre: NodeId,
+    shards: &[LedShard],
+    mut moves: Vec<(ShardId, NodeId)>,
+) -> Vec<(ShardId, NodeId)> {
+    let now = shared.step.now().mono;
+    let mut kept_at = shared.leaders.kept_at.borrow_mut();
+    kept_at.retain(|_, at| now.since(*at) < knob::leader_move_after());
+    let movable = shards.iter().filter(|led| led.successors.contains(&centre));
+    let kept = movable.filter(|led| !moves.contains(&(led.shard, centre)));
+    kept_at.extend(kept.map(|led| (led.shard, now)));
+    moves.retain(|(shard, _)| !kept_at.contains_key(shard));
+    moves
 }
 
 /// Whether the node has been overloaded for long enough. That time then begins again, so that the reports show the moves.

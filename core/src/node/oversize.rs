@@ -60,10 +60,11 @@ fn busy_shard(
     let shard = shared.leaders.too_busy.take()?;
     let (host, sample) = samples.iter().find(|(host, _)| host.shard == shard)?;
 
-    // A split only helps if a node without a replica can take a child. Further busy shards would only make the batches of each smaller.
+    // A split only helps if a node without a replica can take a child.
+    // If two of three nodes lead a busy shard, a further one loses more by smaller entries than it gains.
     let topology = shared.topology();
     let nodes = topology.in_state(NodeState::Active).count();
-    if nodes <= topology.voter_count() || nodes <= leaders::busy_shards(shared).len() {
+    if nodes <= topology.voter_count() || 2 * nodes <= 3 * leaders::busy_shards(shared).len() {
         return None;
     }
     let requests = u64::from(host.requests_per_s.get()) * window.as_millis() as u64 / 1_000;

@@ -58,6 +58,11 @@ fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
     run_loaded(world, 25, 12);
     assert_eq!(handovers(world), before);
 
+    // A split stops the load for a moment.
+    run_loaded(world, 2, 1);
+    run_loaded(world, 3, 12);
+    assert_eq!(handovers(world), before);
+
     run_loaded(world, 10, 1);
     let centre = world.leader_of(SYSTEM_SHARD).unwrap().machine_number();
     assert_eq!(led(world)[centre as usize - 1], SHARDS as usize);

@@ -2,7 +2,8 @@
 //!
 //! A client or another node often answers a message within microseconds, and waking a blocked thread takes longer
 //! than that. On a virtual machine with idle cores it was half of a short statement's latency. Polling goes on only
-//! while it finds new requests, as with KVM's `halt_poll_ns`.
+//! while it finds new requests, as with KVM's `halt_poll_ns`. A node that waits for a processor does not poll,
+//! because that would use the time of its requests.
 
 /// Polls before the thread blocks. They take about as long as a wake.
 pub(super) const LOOKS: u32 = 96;

@@ -20,6 +20,7 @@ use super::busy_poll::{BusyPoll, LOOKS};
 use super::cell::Cell;
 use crate::api::Errand;
 use crate::front::Connection;
+use crate::machine::load::is_starved;
 use crate::metrics::Metrics;
 use crate::ports::{CoreNode, LogDisk, Stores};
 
@@ -136,7 +137,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Driver<N, S, L> {
         loop {
             self.gathered.notified().await;
             self.finish();
-            if self.answered.take() && busy_poll.worthwhile() {
+            if self.answered.take() && !is_starved() && busy_poll.worthwhile() {
                 busy_poll.learn(self.poll_for_input().await);
             }
         }

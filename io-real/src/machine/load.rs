@@ -5,17 +5,26 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
-/// Returns the sum of the first two numbers of a `schedstat` file, which are nanoseconds.
-fn busy_time(statistics: &File) -> Option<Duration> {
+static IS_STARVED: AtomicBool = AtomicBool::new(false);
+
+/// Whether the measured thread has lately waited for a processor for longer than it has run.
+pub fn is_starved() -> bool {
+    IS_STARVED.load(Ordering::Relaxed)
+}
+
+/// Returns the times in which a thread has run and waited. They are the first two numbers of its `schedstat` file, in nanoseconds.
+fn busy_times(statistics: &File) -> Option<[Duration; 2]> {
     let mut bytes = [0; 64];
     let length = statistics.read_at(&mut bytes, 0).ok()?;
-    let numbers = str::from_utf8(&bytes[..length]).ok()?.split_whitespace().take(2);
-    numbers.map(|number| number.parse().ok().map(Duration::from_nanos)).sum()
+    let numbers = str::from_utf8(&bytes[..length]).ok()?.split_whitespace();
+    let mut times = numbers.map(|number| number.parse().ok().map(Duration::from_nanos));
+    Some([times.next()??, times.next()??])
 }
 
 /// Reports the load of the calling thread in percent, whenever it has changed. Reports nothing if the system does not count it.
@@ -29,10 +38,12 @@ pub fn watch_load(report: impl Fn(u8) + Send + 'static) -> io::Result<()> {
         let mut reported = 0;
         loop {
             let began = Instant::now();
-            let before = busy_time(&statistics)?;
+            let before = busy_times(&statistics)?;
             thread::sleep(MEASURE_EVERY);
-            let share =
-                busy_time(&statistics)?.saturating_sub(before).div_duration_f64(began.elapsed());
+            let after = busy_times(&statistics)?;
+            let [running, waiting] = [0, 1].map(|at| after[at].saturating_sub(before[at]));
+            IS_STARVED.store(running < waiting, Ordering::Relaxed);
+            let share = (running + waiting).div_duration_f64(began.elapsed());
             let percent = (100.0 * share.min(1.0)) as u8;
             if std::mem::replace(&mut reported, percent) != percent {
                 report(percent);

@@ -16,15 +16,18 @@ use tokio::sync::{mpsc, watch};
 use crate::api::{self, ApiSettings, Gateway, History};
 use crate::cells::SessionThreads;
 use crate::clock::Clock;
-use crate::driver::{Cell, Driver, NodeHandle, call};
+use crate::driver::{Cell, Driver, NodeHandle, PeerSender, call};
 use crate::front::pgwire::Admission;
 use crate::front::{http, pgwire};
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
-use crate::peer::{Frames, Identity, Links, Quic, Server, Transport, admin, serve};
+use crate::peer::{Frames, Identity, Links, Quic, RemoteLinks, Server, Transport, admin, serve};
 use crate::ports::{Completions, CoreNode, LogDisk, Network, Observer, Stores};
 use crate::security::Security;
 use crate::security::superuser::serve_requests;
+
+/// The time that a node which ends leaves to its network thread, for the last frames and the answers to operators.
+const LAST_FRAMES_WAIT: Duration = Duration::from_millis(100);
 
 /// What a node consists of.
 pub struct Parts<N, S, L> {
@@ -88,6 +91,8 @@ pub struct Setting {
     pub quic: Option<Quic>,
     /// The session cells.
     pub cells: SessionThreads,
+    /// The runtime of the peer port and of the links, if they do not run in the storage cell's thread.
+    pub network_thread: Option<Handle>,
 }
 
 /// Runs a node until it halts. Must be called where tasks can be spawned locally: in a `LocalRuntime` or a
@@ -111,10 +116,13 @@ where
     let CompletionQueue { completions, completed } = queue;
     let metrics = parts.metrics.clone();
     let tls = network.tls();
-    let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone())
+    let links = Links::new(network, Arc::clone(&identity), completions.clone(), metrics.clone())
         .compressing(setting.compresses)
         .upgrading(setting.transport, setting.quic.clone());
-    let links = Box::new(links);
+    let links: Box<dyn PeerSender> = match &setting.network_thread {
+        Some(runtime) => Box::new(RemoteLinks::new(links, runtime, completions)),
+        None => Box::new(links),
+    };
     let cell = Cell::new(parts.node, parts.clock, parts.stores, parts.log, links, metrics.clone());
     let history = History::new(identity.node().machine_number());
     let cell = cell.recorded(setting.security.audit.clone(), keeping(&history, setting.observer));
@@ -132,7 +140,8 @@ where
         let (mut server, inbound) = Server::new(identity, &metrics);
         (server.tls, server.quic) = (tls, setting.quic.clone());
         server.strangers = setting.admission.strangers.clone();
-        tokio::spawn(serve(listener, server, until(end.clone())));
+        let runtime = setting.network_thread.clone().unwrap_or_else(Handle::current);
+        runtime.spawn(serve(listener, server, until(end.clone())));
         let security = Rc::new(setting.security);
         if setting.is_founder {
             tokio::task::spawn_local(admin::found(Rc::clone(&node_handle), Rc::clone(&security)));
@@ -180,10 +189,13 @@ where
     }
     api.iter().for_each(|(errands, _)| errands.abort());
     setting.cells.end(&reason).await;
-    if let Some((_, port)) = api {
-        // After a halt the other ports must close at once, so that nodes and clients turn elsewhere.
-        if matches!(reason, HaltReason::Drained | HaltReason::Excluded(_)) {
+    // After a halt the other ports must close at once, so that nodes and clients turn elsewhere.
+    if matches!(reason, HaltReason::Drained | HaltReason::Excluded(_)) {
+        if let Some((_, port)) = api {
             let _ = port.await;
+        }
+        if setting.network_thread.is_some() {
+            tokio::time::sleep(LAST_FRAMES_WAIT).await;
         }
     }
     setting.quic.iter().for_each(Quic::close);

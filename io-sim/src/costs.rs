@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::id::CellId;
+use shardforge_core::base::id::{CellId, NodeId};
 use shardforge_core::base::time::Mono;
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
@@ -14,6 +14,15 @@ const UNIT: Duration = Duration::from_nanos(100);
 /// Fixed cost of an input in units, for system calls, decoding and task wake-ups.
 const INPUT_UNITS: u32 = 30;
 
+/// One direction of the connection to another machine.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum PeerSocket {
+    /// For the frames that arrive.
+    From(NodeId),
+    /// For the frames that leave.
+    To(NodeId),
+}
+
 /// The processor time of a machine's cells. Each method is called once for each event.
 pub trait CostModel {
     /// Returns the time for receiving an input.
@@ -21,6 +30,11 @@ pub trait CostModel {
 
     /// Returns the time for units of `base::work`, and for the effects that they have produced.
     fn work(&mut self, now: Mono, cell: CellId, units: u64, effects: &[Effect]) -> Duration;
+
+    /// Returns the time until a thread outside the cells has passed a frame on. It is zero without such a thread.
+    fn transit(&mut self, _now: Mono, _socket: PeerSocket) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The default, in which all inputs cost the same and effects nothing.

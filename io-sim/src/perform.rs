@@ -11,6 +11,7 @@ use shardforge_core::node::frame::{frame_bytes, is_within_bounds};
 use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::storage::port::{ReadRequest, StorageEffect};
 
+use crate::costs::PeerSocket;
 use crate::world::{Event, World};
 
 /// Probability that a read misses the cache and is answered later.
@@ -105,6 +106,9 @@ impl World {
         }
         let Some(delay) = self.harm_messages(from, to, &mut frame) else { return };
         let Some(on_link) = self.link_delay(from, to, frame_bytes(&frame.messages)) else { return };
+        let sender = self.hosts.get_mut(&from);
+        let transit = sender.map(|host| host.costs.transit(self.now, PeerSocket::To(to)));
+        let delay = delay + transit.unwrap_or_default();
         let late = delay + on_link + self.net.lateness(&mut self.late_rng);
         let arrivals = self.net.send(&mut self.net_rng, from, to);
         if let Some(recording) = &mut self.recording {

@@ -25,6 +25,7 @@ use crate::callers::{CallerEvent, Callers};
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
 use crate::conditions::{Conditions, LinkQueue};
+use crate::costs::PeerSocket;
 use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultPlan};
 use crate::host::{Host, SYNC_TIME};
@@ -70,6 +71,8 @@ impl Cluster {
 /// A scheduled event. The number after a node's id is the incarnation that the event belongs to.
 pub(crate) enum Event {
     Frame(NodeId, PeerFrame),
+    /// The network thread of a node has read a frame.
+    FrameRead(NodeId, PeerFrame),
     /// The next frame from the first node to the second one also carries this old message.
     LateMessage(NodeId, NodeId, Bytes),
     /// The delay of the messages in this frame is over.
@@ -455,6 +458,7 @@ impl World {
         }
         match *event {
             Event::Frame(to, frame) => self.frame_arrived(to, frame),
+            Event::FrameRead(to, frame) => self.input(to, Input::PeerMessageReceived(frame)),
             Event::LateMessage(from, to, message) => {
                 self.net.delayed.entry((from, to)).or_default().push(message);
             }
@@ -520,7 +524,14 @@ impl World {
         let numbers = [u64::from(from.0), u64::from(to.0), count as u64];
         let what = format_args!("{from} -> {to} {count} messages");
         self.trace.note_often(self.now, numbers, what);
-        self.input(to, Input::PeerMessageReceived(frame));
+        match self
+            .hosts
+            .get_mut(&to)
+            .map(|host| host.costs.transit(self.now, PeerSocket::From(from)))
+        {
+            Some(transit) if !transit.is_zero() => self.after(transit, Event::FrameRead(to, frame)),
+            _ => self.input(to, Input::PeerMessageReceived(frame)),
+        }
     }
 
     pub(crate) fn is_current(&self, id: NodeId, life: u64) -> bool {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use shardforge_core::base::id::NodeId;
+use shardforge_core::node::cells::has_network_thread;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 
@@ -142,8 +143,10 @@ async fn optional(
 pub(crate) fn bind_quic(
     ports: &Ports<TcpListener>,
     tls: Option<&Arc<Tls>>,
+    network_thread: Option<&Handle>,
     settings: &Settings,
 ) -> Result<Option<Quic>, Failure> {
+    let _runtime = network_thread.map(Handle::enter);
     let address = ports.peer.as_ref().and_then(|listener| listener.local_addr().ok());
     let (Some(address), Some(tls)) = (address, tls) else { return Ok(None) };
     match Quic::bind(address, Arc::clone(tls)) {
@@ -158,12 +161,23 @@ pub(crate) fn bind_quic(
     }
 }
 
-/// Starts the thread of the API port. It ends with the process.
-fn api_thread() -> io::Result<Handle> {
+/// Starts the thread for the peer port and the links, if the node has one.
+pub(crate) fn network_thread(
+    ports: &Ports<TcpListener>,
+    settings: &Settings,
+) -> Result<Option<Handle>, Failure> {
+    let is_wanted = ports.peer.is_some() && has_network_thread(settings.cells.count);
+    let started = is_wanted.then(|| runtime_thread("network")).transpose();
+    started
+        .map_err(|error| Failure(Exit::Error, format!("cannot start the network thread: {error}")))
+}
+
+/// Starts a thread with a runtime. It ends with the process.
+fn runtime_thread(name: &str) -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
     std::thread::Builder::new()
-        .name("api".into())
+        .name(name.into())
         .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
     Ok(handle)
 }
@@ -183,7 +197,8 @@ pub(crate) async fn bind(settings: &Settings) -> Result<Ports<TcpListener>, Fail
         optional("metrics", settings.http_addr.as_deref(), settings.http_addr_explicit).await?;
     let address = settings.api_addr.as_deref().unwrap_or(API_ADDRESS);
     let api = optional("the API", Some(address), settings.api_addr.is_some()).await?;
-    let api = api.map(|listener| Ok((probing(listener)?, settings.api.clone(), api_thread()?)));
+    let api =
+        api.map(|listener| Ok((probing(listener)?, settings.api.clone(), runtime_thread("api")?)));
     Ok(Ports {
         sql,
         peer,

@@ -16,7 +16,7 @@ use shardforge_core::sql::protocol::ScramVerifier;
 use tokio::sync::{Notify, watch};
 
 use crate::exit::{Exit, fail};
-use crate::listen::{Addresses, bind, bind_quic};
+use crate::listen::{Addresses, bind, bind_quic, network_thread};
 use crate::{Start, demo, limits, members, number, service};
 use shardforge_io_real::allocator::AllocatorMeter;
 use shardforge_io_real::cells::SessionThreads;
@@ -250,7 +250,8 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     let admission = limits::admission(settings, image.stores.len(), tls.clone(), &metrics)
         .map_err(|error| Failure(Exit::Error, format!("cannot start: {error}")))?;
     let ports = if let Some(ports) = first_ports { ports } else { bind(settings).await? };
-    let quic = bind_quic(&ports, tls.as_ref(), settings)?;
+    let network_thread = network_thread(&ports, settings)?;
+    let quic = bind_quic(&ports, tls.as_ref(), network_thread.as_ref(), settings)?;
     let addresses = Addresses::of(&ports, settings);
     let _published = addresses.publish(settings);
     let (superuser, password_file) = superuser(flags, &directory.security(), &image)?;
@@ -299,6 +300,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         transport: settings.peer_transport,
         quic,
         cells,
+        network_thread,
     };
 
     // Serve until the node halts or a signal stops it.

@@ -45,6 +45,8 @@ pub trait PeerSender {
     fn probe(&mut self, address: &str, frame: PeerFrame);
     /// Replaces the addresses of the other nodes.
     fn peers_changed(&mut self, peers: Vec<(NodeId, String)>);
+    /// Passes on what the other methods have collected.
+    fn flush(&mut self) {}
 }
 
 /// A node and the components that perform its effects.
@@ -313,6 +315,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
     fn hand_over(&mut self) -> bool {
         self.hand_over_appends();
         self.mailboxes.wake_receivers();
+        self.peers.flush();
         let Self { sessions, queued, .. } = self;
         let answered = std::mem::take(&mut self.has_sent_frames) || sessions.has_answers();
         sessions.flush(|input| queued.push_back(input));
@@ -347,7 +350,10 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
                 self.has_sent_frames = true;
                 self.mailboxes.post(to, batch);
             }
-            Effect::ProbePeer { address, frame } => self.peers.probe(&address, frame),
+            Effect::ProbePeer { address, frame } => {
+                self.has_sent_frames = true;
+                self.peers.probe(&address, frame);
+            }
             Effect::PeersChanged(peers) => self.peers.peers_changed(peers),
             Effect::AppendLog { ticket, writes } => {
                 self.metrics.log.appends.inc();

@@ -12,8 +12,10 @@ mod server;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod thread;
 
 pub use identity::Identity;
 pub use links::{Links, Transport};
 pub use quic::Quic;
 pub use server::{Frames, Inbound, Server, serve};
+pub use thread::RemoteLinks;

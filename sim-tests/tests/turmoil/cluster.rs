@@ -107,6 +107,7 @@ async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoi
         transport: if quic.is_some() { Transport::Quic } else { Transport::Tcp },
         quic,
         cells: Default::default(),
+        network_thread: None,
     };
     let identity = Arc::new(Identity::new(id));
     let queue = CompletionQueue { completions, completed };

@@ -11,4 +11,4 @@ mod proxy;
 pub(super) mod publish;
 
 pub use cell::SessionCell;
-pub use placement::{default_cell_count, place_connection};
+pub use placement::{default_cell_count, has_network_thread, place_connection};

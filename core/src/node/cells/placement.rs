@@ -7,6 +7,11 @@ pub fn default_cell_count(cores: usize) -> usize {
     (cores / 2).clamp(1, 16)
 }
 
+/// Whether a node with so many cells has a thread for the sockets of its peers. With fewer, the storage cell is not its limit.
+pub fn has_network_thread(cell_count: usize) -> bool {
+    4 <= cell_count
+}
+
 /// Returns the cell for a new connection. `open` has the number of connections of each cell.
 ///
 /// The storage cell takes `direct_max` connections, because they reach its replicas without a message. Each further one goes to the

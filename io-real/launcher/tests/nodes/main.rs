@@ -10,6 +10,7 @@ mod machine;
 mod membership;
 mod memory;
 mod mirrors;
+mod network_thread;
 mod old_disk;
 mod privileges;
 mod quic;

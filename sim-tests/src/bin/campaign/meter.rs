@@ -8,10 +8,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use shardforge_core::base::id::{CellId, NodeId, STORAGE_CELL};
 use shardforge_core::base::time::Mono;
+use shardforge_core::node::cells::{default_cell_count, has_network_thread};
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
 use shardforge_core::storage::port::StorageEffect;
-use shardforge_io_sim::costs::CostModel;
+use shardforge_io_sim::costs::{CostModel, PeerSocket};
 
 /// Something that takes processor time.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -48,10 +49,11 @@ pub(crate) struct Costs {
 /// The other end of a transfer.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 enum Channel {
-    FromNode(NodeId),
-    ToNode(NodeId),
+    Socket(PeerSocket),
     FromCells,
     ToCell(CellId),
+    FromNetworkThread,
+    ToNetworkThread,
 }
 
 /// What a cell has done.
@@ -61,6 +63,8 @@ pub(crate) struct Usage {
     pub(crate) busy_ns: BTreeMap<Activity, u64>,
     /// The time that it has caused in the threads of the log and the stores.
     pub(crate) background_ns: u64,
+    /// The time that it has caused in the network thread.
+    pub(crate) network_ns: u64,
 }
 
 /// The usage of all cells of a cluster.
@@ -74,11 +78,14 @@ pub(crate) struct Meter {
     usages: Usages,
     /// Until these times, further transfers share the last system call.
     batch_ends: BTreeMap<(CellId, Channel), Mono>,
+    /// The end of the work of the network thread, if the machine has one.
+    network_free_at: Option<Mono>,
 }
 
 impl Meter {
     pub(crate) fn new(node: NodeId, cores: usize, costs: Rc<Costs>, usages: Usages) -> Self {
-        Self { node, cores, costs, usages, batch_ends: BTreeMap::new() }
+        let network_free_at = has_network_thread(default_cell_count(cores)).then_some(Mono::ZERO);
+        Self { node, cores, costs, usages, batch_ends: BTreeMap::new(), network_free_at }
     }
 
     fn charge(&self, cell: CellId, activity: Activity, count: usize) -> Duration {
@@ -100,19 +107,34 @@ impl Meter {
         Duration::from_nanos(busy)
     }
 
-    fn transfer(&mut self, now: Mono, cell: CellId, channel: Channel) -> Duration {
+    /// Whether a transfer needs a system call of its own.
+    fn begins_batch(&mut self, now: Mono, cell: CellId, channel: Channel) -> bool {
         let end = self.batch_ends.entry((cell, channel)).or_default();
-        if now < *end {
-            return Duration::ZERO;
+        let is_over = *end <= now;
+        if is_over {
+            *end = now + Duration::from_micros(self.costs.batch_us);
         }
-        *end = now + Duration::from_micros(self.costs.batch_us);
-        self.charge(cell, Activity::Transfer, 1)
+        is_over
+    }
+
+    fn transfer(&mut self, now: Mono, cell: CellId, channel: Channel) -> Duration {
+        let count = self.begins_batch(now, cell, channel);
+        self.charge(cell, Activity::Transfer, count.into())
+    }
+
+    /// Returns the channel on which the storage cell exchanges the frames of a link.
+    fn channel_of(&self, socket: PeerSocket) -> Channel {
+        match (self.network_free_at, socket) {
+            (None, _) => Channel::Socket(socket),
+            (Some(_), PeerSocket::From(_)) => Channel::FromNetworkThread,
+            (Some(_), PeerSocket::To(_)) => Channel::ToNetworkThread,
+        }
     }
 
     fn effect(&mut self, now: Mono, cell: CellId, effect: &Effect) -> Duration {
         match effect {
             Effect::SendPeerMessage { to, frame } => {
-                self.transfer(now, cell, Channel::ToNode(*to))
+                self.transfer(now, cell, self.channel_of(PeerSocket::To(*to)))
                     + self.charge(cell, Activity::PeerMessage, frame.messages.len())
             }
             Effect::SendToCell(to, _) => self.transfer(now, cell, Channel::ToCell(*to)),
@@ -131,7 +153,7 @@ impl CostModel for Meter {
         match input {
             Input::ClientRequested { .. } => self.charge(cell, Activity::Statement, 1),
             Input::PeerMessageReceived(frame) => {
-                self.transfer(now, cell, Channel::FromNode(frame.from))
+                self.transfer(now, cell, self.channel_of(PeerSocket::From(frame.from)))
                     + self.charge(cell, Activity::PeerMessage, frame.messages.len())
             }
             Input::CellMessagesReceived(batch) => {
@@ -146,5 +168,18 @@ impl CostModel for Meter {
         let of_effects: Duration =
             effects.iter().map(|effect| self.effect(now, cell, effect)).sum();
         of_effects + self.charge(cell, Activity::Unit, units as usize)
+    }
+
+    fn transit(&mut self, now: Mono, socket: PeerSocket) -> Duration {
+        let Some(free_at) = self.network_free_at else { return Duration::ZERO };
+        let call_ns = self.costs.shell_ns.get(&Activity::Transfer).copied().unwrap_or(0);
+        let calls = self.begins_batch(now, STORAGE_CELL, Channel::Socket(socket));
+        let busy_ns = call_ns * u64::from(calls);
+        self.usages.borrow_mut().entry((self.node, STORAGE_CELL)).or_default().network_ns +=
+            busy_ns;
+        let done_at = free_at.max(now) + Duration::from_nanos(busy_ns);
+        self.network_free_at = Some(done_at);
+        // The wake of the receiving thread takes as long as a system call.
+        done_at.since(now) + Duration::from_nanos(call_ns)
     }
 }

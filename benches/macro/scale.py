@@ -17,7 +17,7 @@ import tempfile
 
 CURVES = {
     "cores": {cores: {"cores": cores, "clients": 96} for cores in (1, 2, 4, 8, 16, 32)},
-    "nodes": {nodes: {"nodes": nodes, "warm-up-ms": 3000, "sample-ms": ms} for nodes, ms in ((3, 500), (30, 300))},
+    "nodes": {nodes: {"nodes": nodes, "warm-up-ms": 3000} for nodes in (3, 30)},
 }
 # For each kind of cell: the function that handles its inputs, and clusters with different mixes of activities.
 FITS = {

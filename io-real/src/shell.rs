@@ -120,7 +120,7 @@ where
         .compressing(setting.compresses)
         .upgrading(setting.transport, setting.quic.clone());
     let links: Box<dyn PeerSender> = match &setting.network_thread {
-        Some(runtime) => Box::new(RemoteLinks::new(links, runtime, completions)),
+        Some(runtime) => Box::new(RemoteLinks::new(links, runtime, completions, metrics.clone())),
         None => Box::new(links),
     };
     let cell = Cell::new(parts.node, parts.clock, parts.stores, parts.log, links, metrics.clone());

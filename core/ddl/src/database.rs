@@ -230,33 +230,32 @@ pub(crate) async fn drop(
     let tables = catalog.tables(locked.value.oid).map(|table| table.oid);
     let tables = lock::fenced_tables(context, &Vec::from_iter(tables)).await?;
     drop::remove_tables(context, &tables).await?;
+    let mut views = Vec::new();
     let mut sequences = Vec::new();
     for relation in catalog.relations(locked.value.oid) {
         match relation {
             Relation::Sequence(sequence) => sequences.push(sequence.oid),
-            Relation::View(view) => drop::remove_view(context, view.oid).await?,
+            Relation::View(view) => views.push(view.oid),
             Relation::Table(_) | Relation::Index(..) => {}
         }
     }
+    drop::remove_views(context, &views).await?;
     drop::remove_sequences(context, &sequences).await?;
 
     // Remove the other objects of the database from the catalog, and then the database itself.
     let txn = &context.open.txn;
     let wait = context.facts.wait;
-    for known in catalog.types(locked.value.oid) {
-        rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
-    }
-    Box::pin(defined::remove_all(&catalog, locked.value.oid, context)).await?;
-    for publication in catalog.publications(locked.value.oid) {
-        rows::remove(txn, SystemTable::Publications, publication.key(), wait).await?;
-    }
-    for extension in catalog.extensions(locked.value.oid) {
-        rows::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
-    }
-    remove_defaults(context, &catalog, |setting| setting.database == locked.value.oid).await?;
-    for schema in catalog.schemas(locked.value.oid) {
-        rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
-    }
+    let oid = locked.value.oid;
+    let types = Vec::from_iter(catalog.types(oid).map(|known| known.descriptor.key()));
+    rows::remove_all(txn, SystemTable::Types, &types, wait).await?;
+    Box::pin(defined::remove_all(&catalog, oid, context)).await?;
+    let publications = Vec::from_iter(catalog.publications(oid).iter().map(|known| known.key()));
+    rows::remove_all(txn, SystemTable::Publications, &publications, wait).await?;
+    let extensions = Vec::from_iter(catalog.extensions(oid).map(|known| known.key()));
+    rows::remove_all(txn, SystemTable::Extensions, &extensions, wait).await?;
+    remove_defaults(context, &catalog, |setting| setting.database == oid).await?;
+    let schemas = Vec::from_iter(catalog.schemas(oid).map(|known| known.key()));
+    rows::remove_all(txn, SystemTable::Schemas, &schemas, wait).await?;
     rows::delete(txn, &locked).await?;
     context.open.catalog_changed();
     Ok(())

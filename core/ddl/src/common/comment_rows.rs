@@ -191,13 +191,16 @@ pub(crate) async fn remove_in(
             object.define(&mut objects);
         }
     }
+    let mut keys = Vec::new();
     for comment in catalog.comments() {
         context.tick(1).await;
         let oid =
             if comment.object == CommentDescriptor::PUBLIC { comment.part } else { comment.object };
         if oid == database || objects.number(oid).is_some() {
-            remove_row(context, comment).await?;
+            keys.push(comment.key());
         }
     }
+    rows::remove_all(&context.open.txn, CommentDescriptor::TABLE, &keys, context.facts.wait)
+        .await?;
     Ok(())
 }

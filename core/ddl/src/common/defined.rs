@@ -179,10 +179,10 @@ pub(crate) async fn remove_all(
     database: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    for address in catalog.summaries(database).map(|summary| summary.address) {
-        if let Some((table, key)) = catalog.row_of(address) {
-            rows::remove(&context.open.txn, table, key, context.facts.wait).await?;
-        }
+    let places = catalog.summaries(database).filter_map(|summary| catalog.row_of(summary.address));
+    for of_table in Vec::from_iter(places).chunk_by(|one, other| one.0 == other.0) {
+        let keys = Vec::from_iter(of_table.iter().map(|(_, key)| key.clone()));
+        rows::remove_all(&context.open.txn, of_table[0].0, &keys, context.facts.wait).await?;
     }
     Ok(())
 }

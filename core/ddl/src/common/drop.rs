@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use crate::common::comment_rows;
 use crate::common::defined::{self, Removable};
 use crate::common::depend::{self, Target};
 use crate::common::lock::{self, BINDS_MAX, LOOKUP_ROWS};
 use crate::common::object_locks::exclude_references;
-use crate::common::{comment_rows, names};
 use crate::schema;
 use crate::security::grant;
 use crate::table::change::TableChange;
@@ -354,7 +354,7 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::Sequence(sequence) => {
             remove_locked_sequences(context, std::slice::from_ref(sequence)).await
         }
-        Held::View(view) => remove_locked_view(context, view).await,
+        Held::View(view) => remove_locked_views(context, std::slice::from_ref(view)).await,
         Held::Row(locked) => locked.remove(context).await,
         Held::Field((ty, name)) => {
             context.open.catalog_changed();
@@ -395,22 +395,28 @@ pub(crate) async fn remove_tables(
     Ok(())
 }
 
-/// Removes a view from the catalog, if it still exists.
-pub(crate) async fn remove_view(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
-    let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).map(Rc::clone));
-    match lock::bind(context, find).await? {
-        Some(locked) => remove_locked_view(context, &locked).await,
-        None => Ok(()),
-    }
+/// Removes those of these views from the catalog that still exist.
+pub(crate) async fn remove_views(context: &ExecContext, oids: &[u32]) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| {
+        Ok(Vec::from_iter(oids.iter().filter_map(|oid| catalog.view_by_oid(*oid).cloned())))
+    };
+    let all = lock::bind_all(context, Some(TableLockMode::AccessExclusive), &find).await?;
+    remove_locked_views(context, &all).await
 }
 
-async fn remove_locked_view(
+async fn remove_locked_views(
     context: &ExecContext,
-    locked: &Locked<ViewDescriptor>,
+    all: &[Locked<ViewDescriptor>],
 ) -> Result<(), SqlError> {
-    rows::delete(&context.open.txn, locked).await?;
-    let view = &locked.value;
-    names::release(context, view.database, &view.schema, &view.name).await
+    let txn = &context.open.txn;
+    let mut names = Vec::new();
+    for locked in all {
+        let view = &locked.value;
+        rows::delete(txn, locked).await?;
+        names.push(relation_key(view.database, &view.schema, &view.name));
+    }
+    rows::remove_all(txn, SystemTable::RelationNames, &names, context.facts.wait).await?;
+    Ok(())
 }
 
 /// Removes those of these sequences from the catalog that still exist.

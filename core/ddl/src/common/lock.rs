@@ -197,13 +197,14 @@ async fn close<T>(
     let Some(mode) = mode else { return then.await };
 
     // These locks protect no rows, so the timestamp stays.
+    let mut ids = Vec::new();
     for relation in &relations {
         let is_later = |id| matches!(relation, Relation::Table(table) if table.id == id && TableLockMode::Share <= mode);
-        for id in relation.lock_ids() {
-            if !open.is_new(id) && !open.is_new_sequence(id.0) && !is_later(id) {
-                open.txn.take_table_lock(id, mode, wait).await?;
-            }
-        }
+        let is_needed = |&id: &_| !open.is_new(id) && !open.is_new_sequence(id.0) && !is_later(id);
+        ids.extend(relation.lock_ids().filter(is_needed));
+    }
+    for id in open.txn.lock_free_tables(&ids, mode).await? {
+        open.txn.take_table_lock(*id, mode, wait).await?;
     }
     let mut batches = tables.chunks(shardforge_kv::knob::tables_at_once());
     let Some(last) = batches.next_back().filter(|_| TableLockMode::Share <= mode) else {
@@ -227,8 +228,9 @@ async fn lock_batch<T>(
     context.tick(LOOKUP_ROWS * (tables.len() - 1)).await;
     let is_exclusive = mode == TableLockMode::AccessExclusive;
     let lock_objects = async {
-        for table in tables.iter().filter(|_| is_exclusive) {
-            txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
+        if is_exclusive {
+            let oids = Vec::from_iter(tables.iter().map(|table| table.oid));
+            txn.lock_objects(&oids, LockMode::NoKeyExclusive, wait).await?;
         }
         then.await
     };

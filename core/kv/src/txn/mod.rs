@@ -53,6 +53,7 @@ pub mod edits;
 pub mod error;
 pub mod export;
 pub mod fragment;
+mod free_tables;
 mod horizon;
 pub mod inspector;
 mod journal;

@@ -65,6 +65,11 @@ impl Savepoints {
         start.map(|start| last_in(&start.last_locks, shard, map)).unwrap_or_default()
     }
 
+    /// Returns the last recorded lock in a shard.
+    pub(super) fn last_lock(&self, shard: ShardId, map: &ShardMap) -> LockToken {
+        last_in(&self.last_locks, shard, map)
+    }
+
     /// Records a batch of writes that follow `level` savepoints and precede the others.
     pub(super) fn note_batch(&mut self, level: usize, at: Timestamp) {
         self.starts.iter_mut().skip(level).for_each(|start| start.last_batch = at);

@@ -212,7 +212,7 @@ impl Transaction {
         beside: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let Some((last, earlier)) = all.split_last() else { return beside.await };
-        for table in earlier {
+        for table in self.lock_free_tables(earlier, mode).await? {
             self.take_table_lock(*table, mode, wait).await?;
             self.await_prepared(*table, wait).await?;
         }
@@ -260,21 +260,21 @@ impl Transaction {
             if wait != Wait::No {
                 self.link_session().await?;
             }
-            let body =
-                TableLockBody { txn: self.as_ref(), table, mode, held, users: users.clone(), wait };
+            let body = TableLockBody {
+                txn: self.as_ref(),
+                table,
+                mode,
+                held,
+                users: users.clone(),
+                is_tentative: false,
+                wait,
+            };
             let body = RequestBody::LockTable(Box::new(body));
             let closings = source.uses.closings();
             match source.router.send(SYSTEM_SHARD, body, Repeat::Freely, source.deadline()).await {
                 Ok(ShardResponse::TableLocked(token, from)) => {
-                    let state = &mut *self.state.borrow_mut();
-                    state.savepoints.note_token(SYSTEM_SHARD, token);
-                    if held == TableLockModes::default() {
-                        state.locked_tables.unused.push(table);
-                    }
-                    critical(|| {
-                        source.uses.add(self.id, table, mode);
-                        source.uses.open(table, from, closings);
-                    });
+                    self.note_table_lock(table, mode, token);
+                    critical(|| source.uses.open(table, from, closings));
                     return Ok(());
                 }
                 // The first round closes all nodes and waits at none, so that a deadlock is found at once.
@@ -298,6 +298,16 @@ impl Transaction {
         }
     }
 
+    /// Records a table lock that the system shard has granted.
+    pub(super) fn note_table_lock(&self, table: TableId, mode: TableLockMode, token: LockToken) {
+        let state = &mut *self.state.borrow_mut();
+        state.savepoints.note_token(SYSTEM_SHARD, token);
+        if self.table_modes(table) == TableLockModes::default() {
+            state.locked_tables.unused.push(table);
+        }
+        critical(|| self.source.uses.add(self.id, table, mode));
+    }
+
     /// Locks an OID until the transaction ends. From the weakest to the strongest, the modes name, read, change and drop its object.
     ///
     /// # Errors
@@ -309,7 +319,25 @@ impl Transaction {
         lock: LockMode,
         wait: LockWait,
     ) -> Result<(), TxnError> {
-        self.queue_for(object_lock_key(oid), lock, wait).await
+        self.lock_objects(&[oid], lock, wait).await
+    }
+
+    /// As [`Self::lock_object`], for different OIDs. A request locks its ones in ascending order.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::lock_object`].
+    pub async fn lock_objects(
+        &self,
+        oids: &[u32],
+        lock: LockMode,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        for some in oids.chunks(knob::tables_at_once()) {
+            let keys = Vec::from_iter(some.iter().copied().map(object_lock_key));
+            self.lock_at(self.timestamp().await?, &keys, lock, wait).await?;
+        }
+        Ok(())
     }
 
     /// Call this before the locks of a schema change or of LOCK TABLE. If one of them is lost, the commit of a schema change checks that
@@ -349,8 +377,9 @@ impl Transaction {
         }
         self.active()?;
         source.read_times.begin(self.id);
-        let key = object_lock_key(NO_OBJECT);
-        let lock = self.lock_at(source.oracle.newest().first, key, LockMode::Shared, LockWait::No);
+        let keys = [object_lock_key(NO_OBJECT)];
+        let lock =
+            self.lock_at(source.oracle.newest().first, &keys, LockMode::Shared, LockWait::No);
         let (grant, token) =
             join(source.oracle.grant(Timestamp::ZERO, source.deadline()), lock).await;
         self.begin_ahead(grant?, None);
@@ -382,7 +411,7 @@ impl Transaction {
     pub(super) fn definitions_check(&self) -> Option<GetBody> {
         self.state.borrow().locked_tables.definitions.as_ref()?;
         let key = object_lock_key(NO_OBJECT);
-        Some(self.key_lock(self.read_timestamp(), key, LockMode::Shared, Wait::No))
+        Some(self.key_locks(self.read_timestamp(), vec![key], LockMode::Shared, Wait::No))
     }
 
     /// Returns the catalog version that a commit at `at` has replaced, if the transaction has committed a schema change there.
@@ -456,7 +485,7 @@ impl Transaction {
     /// Returns the same token for as long as the system shard keeps the locks of this transaction.
     async fn common_lock(&self, mode: LockMode, wait: LockWait) -> Result<LockToken, TxnError> {
         let key = object_lock_key(NO_OBJECT);
-        self.lock_at(self.read_timestamp(), key, mode, wait).await
+        self.lock_at(self.read_timestamp(), &[key], mode, wait).await
     }
 
     /// Whether the reads of the locked tables are valid at `to`.
@@ -502,25 +531,8 @@ impl Transaction {
     pub async fn await_prepared(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
         let clock = self.source.router.clock();
         let slices = Slices::new(wait, clock.now().mono);
-        let shards = self
-            .source
-            .router
-            .cache()
-            .map()
-            .route(IndexRef { table, ..IndexRef::default() }, Route::All);
-        let is_free = async |shard: ShardId| {
-            let users = self.source.ask(shard, RequestBody::PreparedUser(table)).await?;
-            Ok::<_, TxnError>(users == ShardResponse::Users(Vec::new()))
-        };
-        let mut used = Vec::new();
-        for some in shards.chunks(knob::fences_at_once()) {
-            let answers = try_join_all(some.iter().map(|shard| is_free(*shard))).await?;
-            used.extend(
-                some.iter().zip(answers).filter(|(_, is_free)| !is_free).map(|(shard, _)| *shard),
-            );
-        }
-        for shard in used {
-            while !is_free(shard).await? {
+        for (shard, _) in self.prepared_uses(&[table]).await? {
+            while self.has_prepared_user(shard, table).await? {
                 let _waiting = self.begin_wait(shard);
                 let wait = slices.next(clock.now().mono, knob::deadlock_report_every());
                 clock.sleep(wait.duration()).await;
@@ -532,10 +544,35 @@ impl Transaction {
         Ok(())
     }
 
+    /// Returns the shards in which a transaction of PREPARE TRANSACTION uses one of these tables, each with that table.
+    pub(super) async fn prepared_uses(
+        &self,
+        tables: &[TableId],
+    ) -> Result<Vec<(ShardId, TableId)>, TxnError> {
+        let mut places = Vec::new();
+        for &table in tables {
+            let index_ref = IndexRef { table, ..IndexRef::default() };
+            let shards = self.source.router.cache().map().route(index_ref, Route::All);
+            places.extend(shards.into_iter().map(|shard| (shard, table)));
+        }
+        let mut used = Vec::new();
+        for some in places.chunks(knob::fences_at_once()) {
+            let questions = some.iter().map(|&(shard, table)| self.has_prepared_user(shard, table));
+            let answers = some.iter().zip(try_join_all(questions).await?);
+            used.extend(answers.filter(|(_, is_used)| *is_used).map(|(place, _)| *place));
+        }
+        Ok(used)
+    }
+
+    async fn has_prepared_user(&self, shard: ShardId, table: TableId) -> Result<bool, TxnError> {
+        let users = self.source.ask(shard, RequestBody::PreparedUser(table)).await?;
+        Ok(users != ShardResponse::Users(Vec::new()))
+    }
+
     /// Locks the end of a database's change log. It only orders readers and commits, so it continues without the lock after a failure.
     pub(super) async fn lock_change_log(&self, database: u32, mode: LockMode, wait: Duration) {
         let key = [&[0; 7][..], &[2], &database.to_be_bytes()].concat().into();
-        let _ = self.lock_at(self.read_timestamp(), key, mode, LockWait::Timeout(wait)).await;
+        let _ = self.lock_at(self.read_timestamp(), &[key], mode, LockWait::Timeout(wait)).await;
     }
 
     /// Whether it may hold a lock of a table or of another object of the catalog.
@@ -543,32 +580,29 @@ impl Transaction {
         self.state.borrow().lock_shards.contains(&SYSTEM_SHARD)
     }
 
-    async fn queue_for(&self, key: Key, lock: LockMode, wait: LockWait) -> Result<(), TxnError> {
-        self.lock_at(self.timestamp().await?, key, lock, wait).await.map(drop)
-    }
-
-    /// Locks a key of `TABLE_LOCKS` in the system shard, by a locking read at `at`. Returns the token that identifies the lock.
+    /// Locks keys of `TABLE_LOCKS` in the system shard, by a locking read at `at`. Returns the token of the newest lock.
     async fn lock_at(
         &self,
         at: Timestamp,
-        key: Key,
+        keys: &[Key],
         lock: LockMode,
         wait: LockWait,
     ) -> Result<LockToken, TxnError> {
-        let body = |wait| RequestBody::Get(self.key_lock(at, key.clone(), lock, wait));
+        let body = |wait| RequestBody::Get(self.key_locks(at, keys.to_vec(), lock, wait));
         match self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await? {
-            ShardResponse::Versions { tokens, .. } if tokens.len() == 1 => {
-                self.state.borrow_mut().savepoints.note_token(SYSTEM_SHARD, tokens[0]);
-                Ok(tokens[0])
+            ShardResponse::Versions { tokens, .. } if tokens.len() == keys.len() => {
+                let token = tokens.into_iter().max().unwrap_or_default();
+                self.state.borrow_mut().savepoints.note_token(SYSTEM_SHARD, token);
+                Ok(token)
             }
             other => Err(unexpected(&other)),
         }
     }
 
-    fn key_lock(&self, at: Timestamp, key: Key, lock: LockMode, wait: Wait) -> GetBody {
+    fn key_locks(&self, at: Timestamp, keys: Vec<Key>, lock: LockMode, wait: Wait) -> GetBody {
         let txn = self.as_ref();
         let last_batch = Timestamp::MAX;
-        GetBody { txn, index_ref: TABLE_LOCKS, keys: vec![key], at, last_batch, lock, wait }
+        GetBody { txn, index_ref: TABLE_LOCKS, keys, at, last_batch, lock, wait }
     }
 
     /// Waits for the end of the transactions that have locked a table now. Takes no lock, so no transaction waits for this one.

@@ -4,7 +4,8 @@
 //! treat these locks as they treat those of rows. This module decides on the conflicts between the eight keys of a table.
 //!
 //! Most holders of weak modes are known only to their nodes (`txn::uses`). A request that conflicts with weak modes therefore
-//! joins the queue first, and is granted only after its transaction has reported that the nodes have no such holder.
+//! joins the queue first, and is granted only after its transaction has reported that the nodes have no such holder. A *tentative*
+//! request reverses that order.
 //!
 //! # Source
 //!
@@ -102,7 +103,7 @@ impl LockTable {
             self.remove_if_unused(&key);
             return Err(ReplicaError::Limit("waiters of one lock".to_owned()));
         } else {
-            needs_report = mode.closes_from().is_some();
+            needs_report = mode.closes_from().is_some() && !body.is_tentative;
             for place in queue.iter_mut().filter(|place| !body.held.excludes(place.mode)) {
                 place.forget_user(txn.id);
             }

@@ -118,6 +118,7 @@ fn a_search_lists_each_waiter_of_a_table_once_for_its_mode() {
             mode,
             held,
             users: None,
+            is_tentative: false,
             wait,
         };
         assert!(table.acquire_table(&body, true, Mono(0)).unwrap().is_none());

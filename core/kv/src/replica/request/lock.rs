@@ -68,6 +68,8 @@ pub struct TableLockBody {
     pub held: TableLockModes,
     /// The conflicting holders that the nodes have reported. `None` if they were not asked.
     pub users: Option<Vec<TxnId>>,
+    /// Whether the transaction asks the nodes after the grant. It releases the lock if one reports a holder.
+    pub is_tentative: bool,
     /// How long to wait.
     pub wait: Wait,
 }

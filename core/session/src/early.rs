@@ -12,6 +12,8 @@ use shardforge_execute::cursor::Cursor;
 use shardforge_kv::knob;
 use shardforge_kv::txn::early::EarlyOutcome;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::objects::SessionObjects;
+use shardforge_sql::context::services::Services;
 use shardforge_sql::context::transaction::OpenTransaction;
 
 /// How far a statement has come before its grant.
@@ -33,11 +35,11 @@ pub(crate) struct EarlyBackoff {
 
 impl EarlyBackoff {
     /// Counts a run. Returns whether it may be early.
-    fn admits(&self) -> bool {
+    pub(crate) fn admits(&self) -> bool {
         self.left.replace(self.left.get().saturating_sub(1)) == 0
     }
 
-    fn note(&self, outcome: EarlyOutcome) {
+    pub(crate) fn note(&self, outcome: EarlyOutcome) {
         let pause = self.pause.get();
         match outcome {
             EarlyOutcome::Confirmed => self.pause.set(pause / 2),
@@ -47,6 +49,20 @@ impl EarlyBackoff {
             }
         }
     }
+}
+
+/// Whether the state of a session lets its next statement begin early.
+pub(crate) fn allows_early(
+    open: &OpenTransaction,
+    objects: &SessionObjects,
+    services: &Services,
+) -> bool {
+    // A statement can move a cursor, and the rows of new tables cannot be undone.
+    !open.has_changed_catalog()
+        && !open.has_new_tables()
+        && !open.has_refused_tables()
+        && objects.cursors().is_empty()
+        && !services.source.lacks_majority()
 }
 
 impl Session {
@@ -59,13 +75,8 @@ impl Session {
         let prepared = &request.prepared;
         let Work::Planned(slot) = &prepared.work else { return Ok(None) };
         let Some(catalog) = self.services.catalog.newest() else { return Ok(None) };
-        // A statement can move a cursor, and the rows of new tables cannot be undone.
         let is_possible = slot.borrow().as_ref().is_none_or(|planned| planned.may_begin_early)
-            && !open.has_changed_catalog()
-            && !open.has_new_tables()
-            && !open.has_refused_tables()
-            && self.objects.cursors().is_empty()
-            && !self.services.source.lacks_majority();
+            && allows_early(open, &self.objects, &self.services);
         if !is_possible || !prepared.backoff.admits() || !open.txn.begin_early(catalog.version()) {
             return Ok(None);
         }

@@ -1,7 +1,10 @@
 //! Tests of the requests that statements save at a node that does not lead.
 
+use std::time::Duration;
+
 use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_io_sim::World;
+use shardforge_io_sim::conditions::{Conditions, LinkCondition};
 
 use crate::elastic::start;
 use crate::puppet::Puppet;
@@ -20,7 +23,10 @@ const TABLES: &str =
 
 /// Returns a cluster whose two shards have different leaders, and two sessions at its third node.
 fn third_node() -> (World, Puppet, Puppet) {
-    let mut world = start(3, |cluster| cluster.config.initial_shard_count = 1);
+    let mut world = start(3, |cluster| {
+        cluster.config.initial_shard_count = 1;
+        cluster.config.tuning.sql.prepared_transactions_max = 1;
+    });
     Puppet::at(&mut world, 1).run(&mut world, TABLES);
     lead(&mut world, SYSTEM_SHARD, 1);
     lead(&mut world, ShardId(1), 2);
@@ -294,4 +300,106 @@ fn the_references_behind_a_busy_one_stay_unlocked() {
     assert_eq!(other.ask(world, "SELECT id FROM log FOR UPDATE NOWAIT"), "55P03");
     assert_eq!(other.ask(world, "SELECT k FROM t WHERE k = 2 FOR UPDATE NOWAIT"), "55P03");
     assert_eq!(session.ask(world, "INSERT INTO pair VALUES (3, 2)"), "23503");
+}
+
+/// Delays all frames between nodes. Returns a function that runs a statement without rows, and returns its round trips.
+fn delayed(world: &mut World) -> impl Fn(&mut World, &Puppet, &str) -> u32 + use<> {
+    let round_trip = Duration::from_millis(20);
+    let link = LinkCondition { one_way: round_trip / 2, ..Default::default() };
+    world.set_conditions(Conditions::uniform(&world.ids(), link, Default::default()));
+    world.run_for(Duration::from_secs(2));
+    move |world, session, sql| {
+        let began = world.now();
+        session.run(world, sql);
+        world.now().since(began).div_duration_f64(round_trip) as u32
+    }
+}
+
+const TOTAL: &str =
+    "CREATE FUNCTION total(times int) RETURNS bigint LANGUAGE plpgsql AS $$ DECLARE n bigint; BEGIN
+        PERFORM pg_advisory_xact_lock(1);
+        FOR i IN 1..times LOOP SELECT sum(v) INTO n FROM t; END LOOP;
+        RETURN n;
+    END $$; SET default_transaction_isolation = 'read committed'";
+
+#[test]
+fn a_query_of_a_routine_takes_one_round_trip() {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    session.run(world, TOTAL);
+    let trips = delayed(world);
+    let call = |times| format!("SELECT WHERE total({times}) < 0");
+    let [_, few, many] = [2, 2, 22].map(|times| trips(world, &session, &call(times)));
+    assert!(many <= few + 25, "2 queries take {few} round trips, and 22 take {many}");
+}
+
+/// Returns what a routine at a third node reads just after it has waited for a writer.
+fn totals_after_writers() -> [String; 5] {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    let writer = Puppet::at(world, world.leader_of(SYSTEM_SHARD).unwrap().machine_number());
+    session.run(world, TOTAL);
+    session.ask(world, "SELECT total(2)");
+    ["1", "2", "3", "4", "NULL; ALTER TABLE t RENAME v TO w"].map(|value| {
+        writer.run(world, "BEGIN; SELECT WHERE NOT pg_try_advisory_xact_lock(1)");
+        session.send(world, "SELECT total(1)");
+        assert!(session.waits(world));
+        writer.run(world, &format!("UPDATE t SET v = {value}; COMMIT"));
+        session.answer(world)
+    })
+}
+
+#[test]
+fn an_early_query_of_a_routine_finds_each_acknowledged_commit() {
+    assert_eq!(totals_after_writers(), ["9", "18", "27", "36", "42703"]);
+}
+
+#[test]
+fn a_database_with_many_objects_is_dropped_in_few_round_trips() {
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    for (name, count) in [("few", 3), ("many", 30)] {
+        session.run(world, &format!("CREATE DATABASE {name}"));
+        let owner = Puppet::in_database(world, 1, name);
+        for n in 0..count {
+            let objects = format!(
+                "CREATE TABLE t{n} (id serial PRIMARY KEY); CREATE VIEW v{n} AS TABLE t{n}; COMMENT ON TABLE t{n} IS 'x';
+                CREATE TYPE e{n} AS ENUM (); CREATE SCHEMA s{n}; CREATE FUNCTION f{n}() RETURNS int RETURN 1"
+            );
+            owner.run(world, &objects);
+        }
+    }
+    let trips = delayed(world);
+    let [few, many] = ["few", "many"]
+        .map(|name| trips(world, &session, &format!("DROP DATABASE {name} WITH (FORCE)")));
+    assert!(many <= few + 10, "3 of each object take {few} round trips, and 30 take {many}");
+}
+
+#[test]
+fn a_statement_that_waits_for_one_of_many_tables_holds_no_later_one() {
+    let holders = [
+        ("BEGIN; TABLE a", "COMMIT"),
+        ("BEGIN; LOCK a IN SHARE MODE", "COMMIT"),
+        ("BEGIN; INSERT INTO a VALUES (1); PREPARE TRANSACTION 'p'", "ROLLBACK PREPARED 'p'"),
+    ];
+    let (mut world, session, other) = third_node();
+    let world = &mut world;
+    let holder = Puppet::at(world, 2);
+    holder.run(world, "CREATE TABLE whole (n int) PARTITION BY LIST (n)");
+    for (name, n) in [("a", 1), ("b", 2), ("c", 3)] {
+        holder.run(world, &format!("CREATE TABLE {name} PARTITION OF whole FOR VALUES IN ({n})"));
+    }
+    for (hold, release) in holders {
+        holder.run(world, hold);
+        session.run(world, "BEGIN; SELECT WHERE NOT pg_try_advisory_xact_lock(7)");
+        session.send(world, "TRUNCATE whole");
+        assert!(session.waits(world), "{hold}");
+        other.run(world, "BEGIN; LOCK b, c NOWAIT; COMMIT");
+        assert_eq!(other.ask(world, "SELECT pg_try_advisory_xact_lock(7)"), "f", "{hold}");
+        holder.run(world, release);
+        assert_eq!(session.answer(world), "");
+        session.run(world, "COMMIT");
+    }
+    session.run(world, "BEGIN; TRUNCATE whole");
+    assert_eq!(other.ask(world, "BEGIN; LOCK b IN ACCESS SHARE MODE NOWAIT"), "55P03");
 }

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::simple::SimpleExpr;
+use crate::early::EarlyBackoff;
 use shardforge_parser::ast::{Setting, SettingScope};
 use shardforge_pg_catalog::routine_signature;
 use shardforge_planner::catalog::stored::Resolutions;
@@ -49,6 +50,7 @@ pub(super) struct CompiledCode {
     pub(super) title: Rc<str>,
     pub(super) resolved: Option<Resolutions>,
     pub(super) plans: RefCell<BTreeMap<SiteId, SitePlan>>,
+    pub(super) backoff: EarlyBackoff,
     /// For a STABLE routine, whether it may call one that writes.
     calls_writers: OnceCell<bool>,
 }
@@ -140,6 +142,7 @@ impl CompiledCode {
             title: title.into(),
             resolved: None,
             plans: RefCell::default(),
+            backoff: EarlyBackoff::default(),
             calls_writers: OnceCell::new(),
         })
     }
@@ -159,6 +162,7 @@ impl CompiledCode {
             title: title.into(),
             resolved,
             plans: RefCell::default(),
+            backoff: EarlyBackoff::default(),
             calls_writers: OnceCell::new(),
         })
     }

@@ -14,6 +14,7 @@ mod part;
 mod query;
 mod raise;
 mod simple;
+mod snapshot;
 mod step;
 mod strict;
 mod trigger;

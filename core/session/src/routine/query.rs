@@ -15,7 +15,6 @@ use shardforge_sql::context::objects::KeptMemory;
 use shardforge_sql::context::routines::TransactionRequest;
 
 use super::utility::{create_table_as, has_own_query};
-use crate::read_ahead::read_first_row;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned;
 use shardforge_execute::planned::{PlanFacts, Planned};
@@ -349,8 +348,11 @@ impl CallFrame {
                     .as_ref()
                     .map_or(true, |planned| !planned.tables.is_empty() || planned.reads_indirectly);
                 if needs_snapshot && std::mem::take(&mut is_stale) {
-                    let planned = planned.as_deref().ok().filter(|_| is_plan);
-                    Box::pin(begin_snapshot(planned, &context)).await?;
+                    let planned = planned.as_ref().ok().filter(|_| is_plan);
+                    let early = Box::pin(self.begin_snapshot(planned, &context, keep)).await?;
+                    if let Some(result) = early {
+                        return Ok(result);
+                    }
                     has_new_snapshot = true;
                     continue;
                 }
@@ -408,14 +410,6 @@ impl CallFrame {
             Err(changed_too_often())
         })
     }
-}
-
-/// Gives a statement a new snapshot. A timestamp from another node arrives together with the first row of the plan.
-async fn begin_snapshot(planned: Option<&Planned>, context: &ExecContext) -> Result<(), SqlError> {
-    if let Some(planned) = planned.filter(|_| context.services.source.is_oracle_on_peer()) {
-        read_first_row(planned, &context.parameters, context.plan_role(), &context.open).await?;
-    }
-    context.open.begin_statement(&context.services).await
 }
 
 /// Fails with 42P02 if a plan has a parameter without a value.

@@ -174,6 +174,26 @@ fn a_busy_shard_splits_only_if_another_node_can_take_a_child() {
     assert_eq!(run_overloaded(world), 2);
 }
 
+#[test]
+fn splits_by_load_end_at_two_busy_shards_for_three_nodes() {
+    let world =
+        &mut one_shard(3, |cluster| cluster.config.tuning.placement.leaders_follow_clients = true);
+    join(world, &[4]);
+    Puppet::at(world, 1).run(world, "CREATE TABLE t (id int PRIMARY KEY)");
+    let insert = "INSERT INTO t VALUES (random() * 1e9) ON CONFLICT DO NOTHING";
+    let _writers =
+        [1, 2, 3, 4].map(|machine| pollers::start(world, n(machine), 1, insert, SECOND / 20));
+    for _ in 0..150 {
+        let leaders = Vec::from_iter(data_shards(world).iter().map(|id| world.leader_of(*id)));
+        for node in [1, 2, 3, 4].map(n) {
+            let percent = if leaders.contains(&Some(node)) { 100 } else { 30 };
+            inject(world, Fault::Degrade(node, Degradation::Load(percent)));
+        }
+        world.run_for(SECOND);
+    }
+    assert_eq!(data_shards(world).len(), 3);
+}
+
 /// yugabyte/yugabyte-db#8148 and #32697
 #[test]
 fn a_split_is_finished_after_a_crash_at_any_moment() {

@@ -55,30 +55,38 @@ class DelayedCluster(Cluster):
             if ctypes.CDLL(None).setns(space.fileno(), 0):
                 sys.exit("cannot enter a namespace")
 
+    def is_distant(self, node, other):
+        """Whether the bytes between two nodes are delayed."""
+        return True
+
     def relay(self):
-        listeners, partners, waiting = {}, {}, collections.deque()
+        listeners, partners, distant, waiting = {}, {}, {}, {True: collections.deque(), False: collections.deque()}
         for node in self.numbers:
             self.enter(node)
-            listeners |= {socket.create_server(("127.0.0.1", self.peer_port(other))): other for other in self.numbers if other != node}
+            listeners |= {socket.create_server(("127.0.0.1", self.peer_port(other))): (node, other) for other in self.numbers if other != node}
         while True:
-            timeout = max(0, waiting[0][0] - time.monotonic()) if waiting else None
+            timeout = min((max(0, queue[0][0] - time.monotonic()) for queue in waiting.values() if queue), default=None)
             for ready in select.select([*listeners, *partners], [], [], timeout)[0]:
                 data = b""
                 with contextlib.suppress(OSError):
                     if ready in listeners:
-                        self.enter(listeners[ready])
+                        self.enter(listeners[ready][1])
                         pair = ready.accept()[0], socket.create_connection(ready.getsockname())
                         for one, other in (pair, pair[::-1]):
                             one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                            partners[one] = other
+                            partners[one], distant[one] = other, self.is_distant(*listeners[ready])
                     else:
                         data = ready.recv(1 << 18)
                 if ready in partners:
-                    waiting.append((time.monotonic() + self.rtt_ms.value / 2000, partners[ready] if data else partners.pop(ready), data))
-            while waiting and waiting[0][0] <= time.monotonic():
-                _, target, data = waiting.popleft()
-                with contextlib.suppress(OSError):
-                    target.sendall(data) if data else target.shutdown(socket.SHUT_WR)
+                    due = time.monotonic() + distant[ready] * self.rtt_ms.value / 2000
+                    waiting[distant[ready]].append((due, partners[ready], data))
+                    if not data:
+                        del partners[ready], distant[ready]
+            for queue in waiting.values():
+                while queue and queue[0][0] <= time.monotonic():
+                    _, target, data = queue.popleft()
+                    with contextlib.suppress(OSError):
+                        target.sendall(data) if data else target.shutdown(socket.SHUT_WR)
 
 
 def median_ms(cluster, node, case, rtt_ms, reps):

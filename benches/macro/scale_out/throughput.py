@@ -271,8 +271,8 @@ class Contestant:
 
 def measure(clusters, load, flags):
     """Lets the clusters take turns, so that a slow moment of the machine hits all. Returns the figures of each one's turns."""
-    # The first transaction of each client of TPC-C prepares 40 statements.
-    warm = flags.warm * (3 if load == "tpcc" else 1)
+    # The first transaction of each client of TPC-C prepares 40 statements, and takes seconds on a slow machine.
+    warm = flags.warm * (10 if load == "tpcc" else 1)
     seconds = math.ceil(len(clusters) * (warm + flags.turns * (RESUME_SECONDS + TURN_SECONDS + 0.02)) + 0.5)
     for cluster in clusters:
         if flags.settle and cluster.places_shards():
@@ -296,7 +296,7 @@ def clients_of(cluster, load):
 
 
 def await_placement(cluster, clients, flags):
-    """Runs a load until neither shards nor leaders have changed for `CALM_SECONDS`, up to a limit. Returns the seconds.
+    """Runs a load until neither shards, replicas nor leaders have changed for `CALM_SECONDS`, up to a limit. Returns the seconds.
 
     It then pins the leaders. They would gather while another cluster has its turn.
     """
@@ -307,7 +307,8 @@ def await_placement(cluster, clients, flags):
     placement = None
     while time.monotonic() < min(changed + CALM_SECONDS, began + flags.settle):
         time.sleep(1)
-        if placement != (placement := cluster.leaders()):
+        replicas = cluster.sql("select shard, node, role, moving_to from shardforge_replicas order by 1, 2", check=False)
+        if placement != (placement := (cluster.leaders(), replicas)):
             changed = time.monotonic()
     cluster.pin()
     for bench in benches:

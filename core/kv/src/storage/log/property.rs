@@ -212,15 +212,16 @@ impl Scene {
             .map(|(t, _)| *t)
             .collect();
         assert!(!fits.is_empty(), "no prefix fits: {found:?}");
-        // Votes may be newer than the log, because their second copy is in another file.
+        // Votes may be newer than the log, because their second copy is in another file. So may their removal with their group.
         let mut model = self.history[&fits[0]].clone();
-        for (id, group) in &found.groups {
+        for id in Vec::from_iter(model.keys().chain(found.groups.keys()).copied()) {
+            let vote = found.groups.get(&id).and_then(|group| group.vote.clone());
             let given = self
                 .history
                 .range(sure..)
-                .any(|(_, m)| m.get(id).and_then(|g| g.vote.as_ref()) == group.vote.as_ref());
+                .any(|(_, m)| m.get(&id).and_then(|g| g.vote.as_ref()) == vote.as_ref());
             assert!(given, "{id} has a vote that was never given, or an old one");
-            model.entry(*id).or_default().vote.clone_from(&group.vote);
+            model.entry(id).or_default().vote = vote;
         }
         self.writer = LogWriter::resume(found.resume, CONFIG);
         self.history = BTreeMap::from([(self.writer.last_ticket(), model)]);
@@ -233,8 +234,8 @@ fn same_log(model: &Model, found: &Recovered) -> bool {
         let empty = GroupModel::default();
         same_group(model.get(id).unwrap_or(&empty), group)
     });
-    let nothing = GroupModel::default();
-    known && model.iter().all(|(id, g)| found.groups.contains_key(id) || *g == nothing)
+    let is_empty = |group: &GroupModel| group.entries.is_empty() && group.purged.is_none();
+    known && model.iter().all(|(id, group)| found.groups.contains_key(id) || is_empty(group))
 }
 
 fn same_group(model: &GroupModel, found: &RecoveredGroup) -> bool {

@@ -330,11 +330,11 @@ impl CallFrame {
                 }
                 let context = Rc::new(self.context.child(Rc::clone(&values)));
                 let before = effects();
+                let wait = context.facts.wait;
                 context.nesting.control.set(control.clone());
                 // A utility statement runs without the steps below.
-                let runner = statement.properties().runner;
-                if runner != Runner::Plan && !has_own_query(statement) {
-                    if is_stale && runner == Runner::Schema {
+                if !is_plan && !has_own_query(statement) {
+                    if is_stale && statement.properties().runner == Runner::Schema {
                         Box::pin(open.begin_statement(&context.services)).await?;
                     }
                     let result = Box::pin(self.utility(statement, plan, keep, &context)).await;
@@ -359,7 +359,6 @@ impl CallFrame {
                 let planned = match planned {
                     Ok(planned) => planned,
                     Err(error) => {
-                        let wait = context.facts.wait;
                         Box::pin(open.await_definitions(error, wait, &context.services)).await?;
                         continue;
                     }
@@ -370,7 +369,6 @@ impl CallFrame {
                 let tables =
                     &planned.tables_for(&values, &context.facts.zone, context.facts.style, open);
                 if let Some(table) = open.use_tables(tables, false) {
-                    let wait = context.facts.wait;
                     Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;
                     continue;
                 }

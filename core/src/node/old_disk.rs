@@ -8,7 +8,7 @@
 //!
 //! * Until a peer's mark is checked, its Raft messages are dropped, and it gets no newer mark.
 //! * An old disk is recorded durably before that check ends.
-//! * A node that has found a fork does not start in the same cluster again.
+//! * A node that has found a fork takes no further part in its cluster, and does not start in it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -22,8 +22,10 @@ use super::host::ShardHost;
 use super::identity::{Identity, KEY_INCARNATION, KEY_MARKS, KEY_STARTS};
 use super::message::{DiskMark, PeerMessage};
 use super::shared::Shared;
+use super::{links, replicas};
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
 use shardforge_base::time::Mono;
+use shardforge_kv::raft::message::{RaftMessage, RaftRequest};
 use shardforge_kv::storage::log::{LogRecord, NODE, Verdict};
 
 /// So many starts, and the marks of so many peers, fit into a node record.
@@ -36,6 +38,8 @@ const STORE_BATCHES_MIN: u64 = 8;
 const UNREADABLE_BATCHES: u64 = 16;
 /// The alarm lasts so long after the recovery.
 const ALARM: Duration = Duration::from_secs(600);
+/// A node halts so long after it has recorded a fork. The other side needs that time for an election.
+const WITHDRAWAL: Duration = Duration::from_secs(3);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// The durable record of a node's starts.
@@ -99,6 +103,11 @@ impl DiskWatch {
     /// Whether the replicas may process the messages of a peer.
     pub(super) fn admits(&self, peer: NodeId) -> bool {
         self.has_checked(peer) && !self.is_recording
+    }
+
+    /// Whether a replica has found a fork, so that the node halts soon.
+    pub(super) fn has_forked(&self) -> bool {
+        self.history.fork.is_some()
     }
 
     /// Whether replicas from an old disk are recovering.
@@ -278,7 +287,7 @@ pub(super) fn examine(shared: &Rc<Shared>) -> Option<String> {
         .then(|| "this node has started from an old disk, and votes again".to_owned())
 }
 
-/// Records the fork that a replica has found, and then halts the node.
+/// Records the fork that a replica has found, and halts the node after its withdrawal.
 fn stop_at_fork(shared: &Rc<Shared>, host: &ShardHost) {
     let history = &mut shared.disk_watch.borrow_mut().history;
     let Some((peer, entry)) = host.group.fork().filter(|_| history.fork.is_none()) else {
@@ -291,8 +300,28 @@ fn stop_at_fork(shared: &Rc<Shared>, host: &ShardHost) {
     );
     history.fork = Some((shared.membership.borrow().cluster_id(), reason.clone()));
     let node = Rc::clone(shared);
-    let halt = Box::new(move || node.halt(HaltReason::DataDirectory(reason)));
-    shared.outbox.append(NODE, [meta(KEY_STARTS, history)], Some(halt));
+    let record = meta(KEY_STARTS, history);
+    shared.step.spawn_detached(async move {
+        node.persist(NODE, vec![record]).await;
+        node.step.sleep(WITHDRAWAL).await;
+        node.halt(HaltReason::DataDirectory(reason));
+    });
+}
+
+/// Handles a message after a fork. A peer from an old disk votes only if no voter has a longer log, and this node never returns.
+/// So it reports empty logs and no mark.
+pub(super) fn answer_after_fork(shared: &Shared, from: NodeId, message: &PeerMessage) {
+    match *message {
+        PeerMessage::Ping(incarnation, sent) => links::answer(shared, from, incarnation, sent),
+        PeerMessage::MarkWanted { start } => {
+            let incarnation = Incarnation::default();
+            shared.send(from, &PeerMessage::MarkKnown { start, mark: None, incarnation });
+        }
+        PeerMessage::Raft(shard, RaftMessage::Request { id, request: RaftRequest::LogEnd }) => {
+            replicas::report_empty_log(shared, from, shard, id);
+        }
+        _ => {}
+    }
 }
 
 #[cfg(test)]

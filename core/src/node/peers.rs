@@ -168,6 +168,9 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
     if !is_member {
         return;
     }
+    if shared.disk_watch.borrow().has_forked() {
+        return old_disk::answer_after_fork(shared, from, &message);
+    }
     // So a new leader has the clocks of its voters before its first timestamp.
     if let PeerMessage::Raft(
         SYSTEM_SHARD,

@@ -19,7 +19,7 @@ use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
 use shardforge_base::id::{NodeId, ShardId};
-use shardforge_kv::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
+use shardforge_kv::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest, RequestId};
 use shardforge_kv::raft::{Ballot, RecoveredLog, ReplicaRecord};
 use shardforge_kv::storage::log::LogRecord;
 use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
@@ -173,20 +173,16 @@ pub(super) fn answer_without_replica(
             .own_or_inherited_record(shard)
             .is_some_and(|record| record.settled.voters.contains(&shared.me()))
     {
-        let end = LogEnd {
-            incarnation: shared.incarnation.get().0,
-            term: 0,
-            leads: false,
-            last_log: None,
-        };
-        shared.send(
-            to,
-            &PeerMessage::Raft(
-                shard,
-                RaftMessage::Reply { id, reply: RaftReply::LogEnd(end), promise_ms: 0 },
-            ),
-        );
+        report_empty_log(shared, to, shard, id);
     }
+}
+
+/// Answers a request for the end of a log as if the log had no entry.
+pub(super) fn report_empty_log(shared: &Shared, to: NodeId, shard: ShardId, id: RequestId) {
+    let term = shared.host(shard).map_or(0, |host| host.group.term());
+    let incarnation = shared.incarnation.get().0;
+    let reply = RaftReply::LogEnd(LogEnd { incarnation, term, leads: false, last_log: None });
+    shared.send(to, &PeerMessage::Raft(shard, RaftMessage::Reply { id, reply, promise_ms: 0 }));
 }
 
 /// Removes a replica whose group has excluded it.

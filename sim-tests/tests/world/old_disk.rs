@@ -2,14 +2,17 @@
 
 use std::ops::Range;
 
+use shardforge_core::base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_core::node::admin::HandOver;
 use shardforge_harness::checker::drills;
 use shardforge_harness::checker::watch::Watch;
 use shardforge_harness::finding::Reporter;
 use shardforge_harness::invariants;
 use shardforge_io_sim::trace::Trace;
-use shardforge_io_sim::{Cluster, FaultPlan, World};
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::elastic::SECOND;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 use crate::salvage::recover;
 
@@ -46,6 +49,41 @@ fn an_old_disk_is_recognised_or_the_last_copy_of_its_rows_is_kept() {
         assert_eq!(Puppet::at(world, stopped[0] % 3 + 1).ask(world, query), "0|30", "seed {seed}");
         recover(world, &stopped, SECOND);
         assert_eq!(Puppet::at(world, stopped[0]).ask(world, query), "8|8", "seed {seed}");
+    }
+}
+
+/// The returning node deposes the leader by its higher term, and its mark makes the voter from the old disk recover.
+#[test]
+fn the_others_continue_after_a_fork_whose_lost_side_has_the_higher_term() {
+    for seed in 1..5 {
+        let cluster = Cluster { real_times: true, ..Cluster::of(3) };
+        let world = &mut World::new(seed, &cluster, &FaultPlan::none(), Trace::default());
+        world.init();
+        let nodes @ [one, two, three] = [1, 2, 3].map(NodeId::machine);
+        Puppet::at(world, 1).run(world, "CREATE TABLE t (n int)");
+
+        // Only the first node has a later mark of the second one's disk.
+        world.net.partition(&nodes, &[three]);
+        world.run_for(3 * SECOND);
+        let copy = world.copy_disk(two);
+        for to in [one, two, one, two, one] {
+            let leader = world.leader_of(SYSTEM_SHARD).unwrap();
+            world.operate(leader, HandOver { shard: SYSTEM_SHARD, to: Some(to) });
+            world.run_for(SECOND);
+        }
+        Puppet::at(world, 1).run(world, "INSERT INTO t VALUES (1)");
+        world.run_for(SECOND);
+
+        inject(world, Fault::Kill(one, 8 * SECOND));
+        world.run_for(SECOND);
+        world.net.heal();
+        world.start_from(copy);
+        world.run_for(4 * SECOND);
+        Puppet::at(world, 3).run(world, "INSERT INTO t VALUES (2)");
+        world.run_for(12 * SECOND);
+        assert!(world.hosts()[&one].halted.is_some(), "seed {seed}");
+        let query = "INSERT INTO t VALUES (4); SELECT sum(n) FROM t";
+        assert_eq!(Puppet::at(world, 3).ask(world, query), "6", "seed {seed}");
     }
 }
 

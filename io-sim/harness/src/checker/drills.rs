@@ -7,6 +7,7 @@ mod damage;
 mod leases;
 mod old_disk;
 mod shards;
+mod tables;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,7 @@ use crate::scenario::Run;
 
 /// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
 /// Those that damage a log come last, and a fork ends the cluster.
-const DRILLS: [(Steps, f64); 30] = [
+const DRILLS: [(Steps, f64); 33] = [
     (quiet_commits, 0.3),
     (unknown_setval, 0.3),
     (transactions::unsettled_scan, 0.8),
@@ -48,6 +49,9 @@ const DRILLS: [(Steps, f64); 30] = [
     (copies::snapshot_during_recall, 0.25),
     (copies::read_after_revoke, 0.25),
     (copies::kept_timestamp, 0.2),
+    (copies::routine_after_write, 0.2),
+    (tables::sparse_pages, 0.2),
+    (tables::used_partition, 0.2),
     (transactions::lost_locks, 0.2),
     (transactions::unreported_commit, 0.25),
     (leases::uneven_timeouts, 0.25),

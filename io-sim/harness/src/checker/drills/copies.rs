@@ -82,6 +82,40 @@ pub(super) fn read_after_write(mut drill: Drill<'_>) -> Verdict {
     Ok(())
 }
 
+/// A routine waits for the advisory lock of a writer. Its next query must show the update of that writer.
+pub(super) fn routine_after_write(mut drill: Drill<'_>) -> Verdict {
+    const ROUNDS: usize = 4;
+    const ROUTINE: &str = "CREATE OR REPLACE FUNCTION drill_price() RETURNS int LANGUAGE plpgsql AS $$ DECLARE n int; BEGIN
+        PERFORM pg_advisory_xact_lock(7600); SELECT min(price) INTO n FROM drill_items; RETURN n; END $$";
+    const CALL: &str = "SELECT drill_price()";
+    const UPDATE: &str = "UPDATE drill_items SET price = price + 1 RETURNING price";
+    prepare(drill.world, drill.limits.clone())?;
+    retry(drill.world, &[ROUTINE.to_owned()])?;
+    for _ in 0..ROUNDS {
+        let [reader, writer] = [(); 2].map(|()| random_session(&mut drill));
+        let world = &mut *drill.world;
+        let steps = [
+            (&reader, READ_COMMITTED),
+            (&reader, CALL),
+            (&writer, "BEGIN; SELECT pg_advisory_xact_lock(7600)"),
+        ];
+        if !steps.iter().all(|(session, query)| answer(world, session, query).is_some()) {
+            break;
+        }
+        reader.send(CALL);
+        world.run_for(SECOND / 20);
+        let Some(prices) = answer(world, &writer, UPDATE) else { break };
+        if answer(world, &writer, "COMMIT").is_none() {
+            break;
+        }
+        if let Some(rows) = rows_of(reader.receive(world)).filter(|rows| rows[..] != prices[..1]) {
+            let what = format!("a routine reads {rows:?} after an update to {:?}", prices[0]);
+            return Err(Violation::new(Checker::StrictSerializability, what));
+        }
+    }
+    Ok(())
+}
+
 /// A snapshot reads a copy while a commit recalls the leases of that table. It must not see that commit later.
 pub(super) fn snapshot_during_recall(drill: Drill<'_>) -> Verdict {
     let Drill { world, limits, .. } = drill;

@@ -200,13 +200,7 @@ impl<'a> Upsert<'a> {
         let copy = |at: &usize| catalog.index_in(table, self.named.descriptor.indexes[*at].oid);
         // A clause that names no index also covers those that only the partition has. Otherwise use its copies of the named indexes.
         let all: Vec<usize> = match self.plan.takes_all {
-            true => (0..table.indexes.len())
-                .filter(|at| {
-                    let index = &table.indexes[*at];
-                    (index.unique || index.constraint && index.options.deferred.is_none())
-                        && index.options.build.is_none()
-                })
-                .collect(),
+            true => table.enforced_indexes(),
             false => self
                 .plan
                 .indexes

@@ -95,7 +95,7 @@ impl Binder<'_> {
                     .at(clause.position)
                     .hint("For example, ON CONFLICT (column_name)."));
             }
-            ConflictTarget::Any => enforced(table),
+            ConflictTarget::Any => table.enforced_indexes(),
             ConflictTarget::Keys(keys, predicate) => {
                 self.indexes_on(table, keys, predicate.as_deref())?
             }
@@ -242,16 +242,18 @@ impl Binder<'_> {
     }
 }
 
-/// Returns the positions of the indexes that refuse a row. A unique one that is being dropped still does.
-fn enforced(table: &TableDescriptor) -> Vec<usize> {
-    let is_enforced = |index: &IndexDescriptor| match index.options.build {
-        None => index.unique || index.constraint,
-        Some(build) => {
-            index.unique && build.phase == BuildPhase::Replaced && build.replaces.is_none()
-        }
-    };
-    let indexes = table.indexes.iter().enumerate();
-    indexes.filter(|(_, index)| is_enforced(index)).map(|(at, _)| at).collect()
+impl TableDescriptor {
+    /// Returns the positions of the indexes that refuse a row. A unique one that is being dropped still does.
+    pub fn enforced_indexes(&self) -> Vec<usize> {
+        let is_enforced = |index: &IndexDescriptor| match index.options.build {
+            None => index.unique || index.constraint,
+            Some(build) => {
+                index.unique && build.phase == BuildPhase::Replaced && build.replaces.is_none()
+            }
+        };
+        let indexes = self.indexes.iter().enumerate();
+        indexes.filter(|(_, index)| is_enforced(index)).map(|(at, _)| at).collect()
+    }
 }
 
 /// Returns the positions of the wanted indexes. Skips the invalid ones, whose build has not finished.

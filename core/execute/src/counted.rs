@@ -74,7 +74,7 @@ impl<'a> Stopwatch<'a> {
         let Some(Self { context, began, .. }) = &watch else { return CallCost::default() };
         let time = fresh_time(context).await.since(*began);
         let reads = context.open.txn.counted_reads.borrow().clone().unwrap_or_default();
-        let nodes = context.services.source.nodes_of(&reads);
+        let nodes = context.open.txn.nodes_of(&reads);
         CallCost(time, reads, nodes)
     }
 }

@@ -116,6 +116,9 @@ fn a_home_that_survives_a_zone_has_all_voters_and_each_other_region_a_learner() 
     }
     let chain = "SELECT id FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = (SELECT id + 1 FROM t WHERE id = 1))";
     assert_eq!(timed(world, &west, chain), ("3".to_owned(), 0));
+    let plan = west.ask(world, "EXPLAIN ANALYZE SELECT id FROM t WHERE id = 3");
+    let nodes = Vec::from_iter(plan.split("Nodes: ").skip(1).map(|rest| &rest[..2]));
+    assert!(matches!(nodes[..], ["n1" | "n2"]), "a node in the west serves it: {plan}");
 }
 
 #[test]

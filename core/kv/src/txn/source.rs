@@ -336,15 +336,6 @@ impl TxnSource {
         txns
     }
 
-    /// Returns the nodes that have served some reads, by the cached leaders. Empty if the cluster has one node.
-    pub fn nodes_of(&self, reads: &super::types::CountedReads) -> BTreeSet<NodeId> {
-        let node_of = |(shard, [_, requests]): (&ShardId, &[u64; 2])| match requests {
-            0 => Some(self.node),
-            _ => self.router.cache().leader(*shard),
-        };
-        reads.iter().filter(|_| !self.router.is_single_node()).filter_map(node_of).collect()
-    }
-
     /// Renews the catalog lease for some time if the oracle is on another node, so that the next statement finds one.
     pub fn keep_catalog_lease(&self) {
         if self.is_oracle_on_peer() {

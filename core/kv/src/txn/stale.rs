@@ -192,6 +192,12 @@ impl Transaction {
         self.is_stale
     }
 
+    /// Returns the node that a stale transaction asks first for the rows of a shard, unless that is the leader.
+    pub(super) fn stale_reader(&self, shard: ShardId) -> Option<NodeId> {
+        let at = self.is_stale.then(|| self.read_timestamp())?;
+        self.source.readers(shard, at).first().copied()
+    }
+
     /// Sends a read without locks to a replica that has the timestamp, or else to the leader.
     pub(super) async fn ask_stale(
         &self,

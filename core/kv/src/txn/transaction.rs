@@ -42,7 +42,7 @@ use crate::replica::request::{
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::border::critical;
 use shardforge_base::error::SqlError;
-use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId, TxnId};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::time::{Mono, Wall};
@@ -215,6 +215,16 @@ impl Transaction {
         if let Some(counts) = &mut *self.counted_reads.borrow_mut() {
             counts.entry(shard).or_default()[usize::from(is_request)] += 1;
         }
+    }
+
+    /// Returns the nodes that have served some of its reads, by the cached leaders and replicas. Empty if the cluster has one node.
+    pub fn nodes_of(&self, reads: &CountedReads) -> BTreeSet<NodeId> {
+        let source = &self.source;
+        let node_of = |(shard, [_, requests]): (&ShardId, &[u64; 2])| match requests {
+            0 => Some(source.node),
+            _ => self.stale_reader(*shard).or_else(|| source.router.cache().leader(*shard)),
+        };
+        reads.iter().filter(|_| !source.router.is_single_node()).filter_map(node_of).collect()
     }
 
     pub(super) fn new(source: Rc<TxnSource>, id: TxnId, options: TxnOptions) -> Self {

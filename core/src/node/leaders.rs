@@ -95,10 +95,11 @@ pub(super) fn check(shared: &Rc<Shared>) {
         _ if is_away => (shards.iter().filter_map(to_home).collect(), "it is in the home region"),
         Some(centre) if !is_overloaded => {
             let fitting = balance.gathered(centre);
-            (
-                lasting_moves(shared, centre, &shards, fitting),
-                "it begins more transactions, or leads s0",
-            )
+            let reason = match shards.iter().any(|led| led.shard == SYSTEM_SHARD) {
+                true => "it begins more transactions",
+                false => "it leads s0, and has time",
+            };
+            (lasting_moves(shared, centre, &shards, fitting), reason)
         }
         _ => (balance.spread(), "this node is overloaded"),
     };

@@ -80,7 +80,9 @@ pub(in crate::node) fn misplaced_voters(topology: &Topology) -> Option<String> {
         Survival::Zone => "has a voter outside of the home region",
         Survival::Region => "would not survive the loss of a region",
     };
-    Some(format!("{shard} {flaw}: wait for its move, or start the missing nodes"))
+    let advice = check(topology).err();
+    let advice = advice.as_deref().unwrap_or("wait for its move, or start the missing nodes");
+    Some(format!("{shard} {flaw}: {advice}"))
 }
 
 fn count_by_region(

@@ -64,10 +64,10 @@ enum Command {
     /// Remove a node, or cancel its removal
     #[command(subcommand)]
     Node(topology::NodeCommand),
-    /// Change the version or the replication factor of the cluster
+    /// Change the version, the replication factor or the home region of the cluster
     #[command(subcommand)]
     Cluster(topology::ClusterCommand),
-    /// Split or merge shards
+    /// Split or merge shards, or move a leader
     #[command(subcommand)]
     Shard(topology::ShardCommand),
     /// Make a new cluster of the stopped nodes that are left after the loss of a majority

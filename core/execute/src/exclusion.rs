@@ -111,7 +111,9 @@ pub(crate) async fn check_new(
     new: &BTreeSet<Key>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    check_in_order(access, index, new.iter().collect(), context).await
+    let violation =
+        first_violation(access, index, new.iter().collect(), new.len(), context).await?;
+    violation.map_or(Ok(()), |(_, error)| Err(error))
 }
 
 /// Claims entries whose check is deferred, so that later entries of other transactions wait for them.
@@ -127,16 +129,20 @@ pub(crate) async fn claim_deferred(
         .map(drop)
 }
 
-/// Checks new entries that the transaction has got, with the result of a check of one after the other. Fails with 23P01 or 23505.
-pub(crate) async fn check_in_order(
+/// Checks the first `count` of the new entries that the transaction has got, as if one after the other. Returns the first one
+/// that conflicts, with its error 23P01 or 23505.
+pub(crate) async fn first_violation<'k>(
     access: &TableAccess,
     index: &IndexDescriptor,
-    keys: Vec<&Key>,
+    mut keys: Vec<&'k Key>,
+    count: usize,
     context: &ExecContext,
-) -> Result<(), SqlError> {
+) -> Result<Option<(&'k Key, SqlError)>, SqlError> {
     let txn = &context.open.txn;
+    let later_keys = keys.split_off(count);
     let entries = decode_all(access, index, keys, context).await?;
-    let positions = entries.iter().enumerate().map(|(at, (key, _))| (*key, at)).collect();
+    let keys = entries.iter().map(|(key, _)| *key).chain(later_keys);
+    let positions = keys.zip(0..).collect();
     let mut checked =
         CheckedEntries { positions, range: 0..entries.len(), neighbours: Neighbours::default() };
     let mut waits = 0;
@@ -166,14 +172,14 @@ pub(crate) async fn check_in_order(
         txn.check_buffered_inserts().await.map_err(|error| context.write_error(error))?;
         let (remains, _) = remains_after_wait(access, index, &obstacle, context).await?;
         if let Some(error) = error.filter(|_| remains) {
-            return Err(error);
+            return Ok(Some((some[0].0, error)));
         }
         waits += 1;
         if WAITS_MAX < waits {
             return Err(changed_too_often());
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Claims entries, and returns an obstacle of one of them. A stored one comes with its error.

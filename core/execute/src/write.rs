@@ -3,6 +3,7 @@
 //! Rows are buffered in the transaction. If this transaction has created or truncated the table, they are written as
 //! a bulk load instead. Index entries are derived from rows only in this module.
 
+mod conflicts;
 mod convert;
 pub mod encode;
 mod entries;
@@ -663,6 +664,9 @@ impl<'a> TableWriter<'a> {
             Box::pin(self.confirm_removals()).await?;
         }
         if 0 < self.unsent {
+            if !self.new_entries.is_empty() {
+                Box::pin(self.send_keys_after_entries()).await?;
+            }
             self.context.send_writes().await?;
             (self.unsent, self.bytes) = (0, 0);
         }

@@ -2,7 +2,7 @@
 
 use super::TableWriter;
 use crate::constraints;
-use crate::exclusion::{check_in_order, claim_deferred, note_entry};
+use crate::exclusion::note_entry;
 use crate::row_id::OldRow;
 use bytes::Bytes;
 use shardforge_base::error::SqlError;
@@ -15,11 +15,11 @@ use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_sql::store::table_access::IndexEntry;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Returns the estimated memory of an entry that awaits its check, in bytes.
-fn entry_bytes(key: &Key) -> usize {
+pub(super) fn entry_bytes(key: &Key) -> usize {
     key.0.len() + 2 * size_of::<Key>()
 }
 
@@ -158,30 +158,6 @@ impl TableWriter<'_> {
         let is_due =
             last.any(|(access, at, _)| access.descriptor.indexes[*at].options.deferred.is_none());
         if is_due { self.finish().await } else { Ok(()) }
-    }
-
-    /// Checks the new entries in the order of their rows. Those of deferrable constraints are left to the statement's end.
-    pub(super) async fn check_entries(&mut self) -> Result<(), SqlError> {
-        let context = self.context;
-        let entries = std::mem::take(&mut self.new_entries);
-        let mut by_index = BTreeMap::new();
-        for (access, at, key) in &entries {
-            by_index.entry((access.descriptor.id, *at)).or_insert((access, Vec::new())).1.push(key);
-        }
-        for ((_, at), (access, keys)) in by_index {
-            let index = &access.descriptor.indexes[at];
-            if index.options.deferred.is_none() {
-                let bytes = keys.iter().map(|key| entry_bytes(key)).sum();
-                check_in_order(access, index, keys, context).await?;
-                context.release(bytes);
-                continue;
-            }
-            keys.iter().for_each(|key| note_entry(context, index, Key::clone(key)));
-            if context.open.constraint_modes().borrow().defers(index.oid, index.options.deferred) {
-                claim_deferred(access, index, keys, context).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Records the values of a new primary key that the error for a duplicate shows.

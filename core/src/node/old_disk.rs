@@ -88,6 +88,8 @@ pub(super) struct DiskWatch {
     checked: BTreeSet<NodeId>,
     /// Whether an old disk is being recorded.
     pub(super) is_recording: bool,
+    /// Whether the record of a fork is durable, so that the node cannot return.
+    has_withdrawn: bool,
     marks: BTreeMap<NodeId, DiskMark>,
     stored_marks: BTreeMap<NodeId, DiskMark>,
     stored_at: Mono,
@@ -303,16 +305,18 @@ fn stop_at_fork(shared: &Rc<Shared>, host: &ShardHost) {
     let record = meta(KEY_STARTS, history);
     shared.step.spawn_detached(async move {
         node.persist(NODE, vec![record]).await;
+        node.disk_watch.borrow_mut().has_withdrawn = true;
         node.step.sleep(WITHDRAWAL).await;
         node.halt(HaltReason::DataDirectory(reason));
     });
 }
 
 /// Handles a message after a fork. A peer from an old disk votes only if no voter has a longer log, and this node never returns.
-/// So it reports empty logs and no mark.
+/// So it reports empty logs and no mark, once its record of the fork is durable.
 pub(super) fn answer_after_fork(shared: &Shared, from: NodeId, message: &PeerMessage) {
     match *message {
         PeerMessage::Ping(incarnation, sent) => links::answer(shared, from, incarnation, sent),
+        _ if !shared.disk_watch.borrow().has_withdrawn => {}
         PeerMessage::MarkWanted { start } => {
             let incarnation = Incarnation::default();
             shared.send(from, &PeerMessage::MarkKnown { start, mark: None, incarnation });

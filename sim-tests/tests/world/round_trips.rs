@@ -197,6 +197,47 @@ fn planted_b341_and_b342_miss_acknowledged_commits() {
     assert_eq!(with_bug(342, answers_after_other_writes)[1], "2");
 }
 
+/// Returns the forms of statements that miss a row, with their answers. Another node has inserted it just before.
+fn forms_that_miss_a_new_row() -> Vec<String> {
+    const CONDITIONS: [&str; 4] = ["k = ?", "k IN (0, ?)", "k BETWEEN ? AND ? + 1", "v = ?"];
+    const LOCKS: [&str; 4] = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"];
+    let (mut world, session, _) = third_node();
+    let world = &mut world;
+    let writer = Puppet::at(world, 1);
+    session.run(world, "SET default_transaction_isolation = 'read committed'");
+    let mut forms = vec!["INSERT INTO child VALUES (?) RETURNING k".to_owned()];
+    for condition in CONDITIONS {
+        forms.push(format!("UPDATE t SET v = 0 WHERE {condition} RETURNING k"));
+        for lock in LOCKS {
+            forms.push(format!("SELECT k FROM t WHERE {condition} FOR {lock}"));
+            forms.push(format!("SELECT k FROM t WHERE {condition} LIMIT 1 FOR {lock} SKIP LOCKED"));
+        }
+    }
+    let miss = |(form, key): (String, u32)| {
+        let sql = form.replace('?', &key.to_string());
+        session.ask(world, "SELECT count(*) FROM t");
+        writer.run(world, &format!("INSERT INTO t VALUES ({key}, {key})"));
+        let answer = session.ask(world, &sql);
+        (answer != key.to_string()).then(|| format!("{sql}: {answer}"))
+    };
+    forms.into_iter().zip((100..).step_by(2)).filter_map(miss).collect()
+}
+
+#[test]
+fn an_early_statement_with_a_lock_finds_an_acknowledged_insert() {
+    assert_eq!(forms_that_miss_a_new_row(), [""; 0]);
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b360_misses_an_acknowledged_insert() {
+    let missed = shardforge_core::probe::with_bug(360, forms_that_miss_a_new_row);
+    assert!(
+        !missed.is_empty() && missed.iter().all(|form| form.contains("KEY SHARE")),
+        "{missed:?}"
+    );
+}
+
 #[test]
 fn an_early_statement_with_a_large_result_sends_each_row_once() {
     let (mut world, session, _) = third_node();

@@ -171,12 +171,10 @@ impl Transaction {
         let at = match &request {
             RequestBody::Scan(scan) => scan.at,
             RequestBody::Get(read) if read.lock == LockMode::None => read.at,
-            // The check of a reference finds a change of its row itself.
+            // The check of a reference asks again with a new timestamp if it finds no row.
             RequestBody::Lock(LockBody {
-                read,
-                target: LockTarget::Row { reports_exclusive, .. },
-                ..
-            }) if read.lock != LockMode::KeyShared || *reports_exclusive => read.at,
+                read, target: target @ LockTarget::Row { .. }, ..
+            }) if read.lock != LockMode::KeyShared || *target != LockTarget::REFERENCE => read.at,
             _ => return Ok(request), // it returns the newest versions
         };
         let mut state = self.state.borrow_mut();

@@ -33,7 +33,7 @@ use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::Locked;
 use super::transaction::{Transaction, unexpected};
-use super::types::{CommandNumber, Isolation, LockWait};
+use super::types::{CommandNumber, Isolation, LockWait, RowLockMode};
 use crate::knob;
 use crate::replica::request::{GetBody, LockMode, LockTarget, RequestBody, ShardResponse, Wait};
 use shardforge_base::id::{IndexId, ShardId, TableId};
@@ -170,9 +170,12 @@ impl Transaction {
 
     fn reference_lock(&self, index_ref: IndexRef, routed: &RoutedKey) -> KeyLock {
         let (key, hash) = routed;
-        let reports_exclusive = self.options.isolation == Isolation::RepeatableRead;
-        let target = LockTarget::Row { only_reads: true, is_fixed: false, reports_exclusive };
-        KeyLock { index_ref, key: key.clone(), hash: *hash, mode: LockMode::KeyShared, target }
+        let mode = LockMode::KeyShared;
+        let target = match self.options.isolation {
+            Isolation::RepeatableRead => self.row_target(RowLockMode { mode, only_reads: true }),
+            Isolation::ReadCommitted | Isolation::Serializable => LockTarget::REFERENCE,
+        };
+        KeyLock { index_ref, key: key.clone(), hash: *hash, mode, target }
     }
 
     /// Whether [`Self::lock_referenced`] has found all these keys before, and the transaction has not written them.

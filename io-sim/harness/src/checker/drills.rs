@@ -37,7 +37,7 @@ use crate::scenario::Run;
 
 /// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
 /// Those that damage a log come last, and a fork ends the cluster.
-const DRILLS: [(Steps, f64); 33] = [
+const DRILLS: [(Steps, f64); 34] = [
     (quiet_commits, 0.3),
     (unknown_setval, 0.3),
     (transactions::unsettled_scan, 0.8),
@@ -49,6 +49,7 @@ const DRILLS: [(Steps, f64); 33] = [
     (copies::snapshot_during_recall, 0.25),
     (copies::read_after_revoke, 0.25),
     (copies::kept_timestamp, 0.2),
+    (copies::lock_after_insert, 0.2),
     (copies::routine_after_write, 0.2),
     (tables::sparse_pages, 0.2),
     (tables::used_partition, 0.2),

@@ -139,6 +139,10 @@ pub enum LockTarget {
 }
 
 impl LockTarget {
+    /// The target of the check of a reference at READ COMMITTED.
+    pub const REFERENCE: Self =
+        Self::Row { only_reads: true, is_fixed: false, reports_exclusive: false };
+
     /// Whether the transaction locks a row without writing it.
     pub fn only_reads(self) -> bool {
         matches!(self, Self::Row { only_reads: true, .. })

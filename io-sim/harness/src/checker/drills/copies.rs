@@ -82,6 +82,27 @@ pub(super) fn read_after_write(mut drill: Drill<'_>) -> Verdict {
     Ok(())
 }
 
+/// A node has just read a table. Its next query must find and lock a row that another node inserts.
+pub(super) fn lock_after_insert(mut drill: Drill<'_>) -> Verdict {
+    const LOCKS: [&str; 4] = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"];
+    const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS drill_keys (k int PRIMARY KEY)";
+    retry(drill.world, &[SCHEMA.to_owned()])?;
+    for lock in LOCKS.repeat(2) {
+        let [reader, writer] = [(); 2].map(|()| random_session(&mut drill));
+        let world = &mut *drill.world;
+        let Some(rows) = answer(world, &reader, "SELECT count(*) FROM drill_keys") else { break };
+        let Some(key) = rows.first().and_then(|row| row.first()?.as_ref()) else { break };
+        let insert = format!("INSERT INTO drill_keys VALUES ({key}) RETURNING k");
+        let Some(keys) = answer(world, &writer, &insert) else { break };
+        let query = format!("SELECT k FROM drill_keys WHERE k = {key} FOR {lock}");
+        if let Some(rows) = answer(world, &reader, &query).filter(|rows| *rows != keys) {
+            let what = format!("`{query}` gives {rows:?} after the insert of that row");
+            return Err(Violation::new(Checker::StrictSerializability, what));
+        }
+    }
+    Ok(())
+}
+
 /// A routine waits for the advisory lock of a writer. Its next query must show the update of that writer.
 pub(super) fn routine_after_write(mut drill: Drill<'_>) -> Verdict {
     const ROUNDS: usize = 4;

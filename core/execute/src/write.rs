@@ -582,8 +582,8 @@ impl<'a> TableWriter<'a> {
 
     /// Returns the error of a statement whose row has failed. The keys of its earlier rows may not be checked yet, and come first.
     pub(crate) async fn first_error(&mut self, error: SqlError) -> SqlError {
-        let is_of_row =
-            matches!(error.state.0, [b'2', b'1'..=b'3' | b'7', ..] | [b'4', b'4', ..] | [b'P', ..]);
+        let class = error.state.as_str().get(..2);
+        let is_of_row = matches!(class, Some("0A" | "21" | "22" | "23" | "27" | "44" | "P0"));
         if !is_of_row || self.is_bulk {
             return error;
         }

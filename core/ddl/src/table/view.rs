@@ -43,32 +43,23 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
     };
     let catalog = context.open.catalog().await?;
 
-    // Only OR REPLACE can reuse a name, and only that of a view.
-    let old = catalog.relation(context.facts.database.oid, &[], Some(&schema), name);
-    let old = match old {
-        Some(Relation::View(view)) if create.or_replace => Some(view.oid),
-        Some(other) if create.or_replace => {
-            let message = format!("\"{}\" is not a view", other.name());
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
-        }
-        Some(_) => return Err(names::exists_already(name)),
-        None => None,
-    };
+    let is_replacement = replaced_view(create, &schema, &catalog, context)?.is_some();
     names::check_no_type(context, &catalog, &schema, name)?;
     let domains = Vec::from_iter(query.fields.iter().map(|field| field.rules.domain));
     let mut view = describe(create, query, schema, context)?;
     set_options(&mut view, &create.options, context)?;
+    // The old view may be dropped or renamed during the wait for its lock.
+    let find = |catalog: &Catalog| {
+        let Some(oid) = replaced_view(create, &view.schema, catalog, context)? else {
+            return Ok(None);
+        };
+        context.authorize(catalog, Operation::Own, oid)?;
+        Ok(catalog.view_by_oid(oid).cloned())
+    };
+    let old = if is_replacement { lock::bind(context, find).await? } else { None };
     match old {
-        Some(oid) => {
-            let find = |catalog: &Catalog| {
-                context
-                    .authorize(catalog, Operation::Own, oid)
-                    .map(|()| catalog.view_by_oid(oid).cloned())
-            };
-            let Some(locked) = lock::bind(context, find).await? else {
-                let message = format!("view \"{name}\" does not exist");
-                return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
-            };
+        Some(locked) => {
+            let oid = locked.value.oid;
             // The new query must keep the old columns, and must not refer to the view itself.
             check_columns(&locked.value.columns, &view.columns)?;
             collation::check_view(&locked.value, &view, &catalog)?;
@@ -95,6 +86,25 @@ pub(crate) async fn create(create: &CreateView, context: &ExecContext) -> Result
     }
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Returns the OID of the view that a statement replaces. Only OR REPLACE can reuse a name, and only that of a view.
+fn replaced_view(
+    create: &CreateView,
+    schema: &str,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<Option<u32>, SqlError> {
+    let name = &create.name.name().text;
+    match catalog.relation(context.facts.database.oid, &[], Some(schema), name) {
+        Some(Relation::View(view)) if create.or_replace => Ok(Some(view.oid)),
+        Some(other) if create.or_replace => {
+            let message = format!("\"{}\" is not a view", other.name());
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+        }
+        Some(_) => Err(names::exists_already(name)),
+        None => Ok(None),
+    }
 }
 
 /// Returns the query in the form that the catalog stores. Its tables and views cannot change until the transaction ends.

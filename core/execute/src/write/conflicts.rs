@@ -60,22 +60,28 @@ impl TableWriter<'_> {
         let writes = context.open.unsent.writes.take();
         let Err(mut error) = txn.write(writes.clone()).await else { return Ok(()) };
         let mut entries = std::mem::take(&mut self.new_entries);
-        let TxnError::Duplicate { key, .. } = &error else { return Err(error.into()) };
+        let TxnError::Duplicate { key, .. } = error.clone() else { return Err(error.into()) };
 
         // The buffer has the writes before a duplicate among them, and none after a duplicate of a stored key.
-        let batch_keys = BTreeSet::from_iter(writes.iter().map(|write| write.key.clone()));
-        let is_missing = |key: &Key| batch_keys.contains(key) && !txn.has_buffered(key);
-        let first_entry =
-            entries.iter().map(|entry| &entry.2).find(|key| batch_keys.contains(*key));
-        if first_entry.is_some_and(is_missing) {
-            let earlier = writes.into_iter().take_while(|write| write.key != *key).collect();
-            error = txn.write(earlier).await.err().unwrap_or(error);
+        let keys = writes.iter().map(|write| &write.key);
+        let (buffered_keys, mut missing_keys): (BTreeSet<_>, BTreeSet<_>) =
+            keys.partition(|key| txn.has_buffered(key));
+        if !entries.iter().any(|(_, _, key)| buffered_keys.contains(key)) {
+            let earlier = writes.iter().take_while(|write| write.key != key);
+            match txn.write(earlier.clone().cloned().collect()).await {
+                // These writes may have left the buffer by a spill.
+                Ok(()) => earlier.for_each(|write| _ = missing_keys.remove(&write.key)),
+                Err(earlier_error) => {
+                    missing_keys.retain(|key| !txn.has_buffered(key));
+                    error = earlier_error;
+                }
+            }
         }
         // A repeated row has the entry of its first copy.
         let mut kept_keys = BTreeSet::new();
         entries.retain(|(access, at, key)| {
             let is_immediate = access.descriptor.indexes[*at].options.deferred.is_none();
-            is_immediate && !is_missing(key) && kept_keys.insert(key.clone())
+            is_immediate && !missing_keys.contains(key) && kept_keys.insert(key.clone())
         });
         self.new_entries = entries;
         self.check_entries().await?;

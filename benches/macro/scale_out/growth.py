@@ -1,44 +1,51 @@
 #!/usr/bin/env python3
 """Adds three nodes to three that are overloaded, and records the throughput. No command splits or moves a shard.
 
-    SHARDFORGE_BIN=… benches/macro/scale_out/growth.py [--load tpcc] [--before 30] [--after 180] [--plot docs/images/growth.svg]
+    SHARDFORGE_BIN=… benches/macro/scale_out/growth.py [--load tpcc] [--before 60] [--after 180] [--plot docs/images/growth.svg]
 
-The number of clients is constant. After each period they reconnect evenly to the ready nodes, as a pool behind a load balancer does.
+The number of clients is constant. They reconnect once, evenly to the ready nodes, as a pool behind a load balancer does.
 A control cluster of three nodes runs the same load at the same time, because the speed of a machine varies.
-The last line is the median ratio of the two in the last five periods, and before the growth. It needs the same as `throughput.py`.
+The last line is the ratio of the two in the last minute, and before the growth. It needs the same as `throughput.py`.
 """
 
 import collections
 import pathlib
-import statistics
 import sys
 import time
 
-from throughput import CASES, LOADS, SCHEMA, Bench, Cluster, parse
+from throughput import CASES, LOADS, SCHEMA, Bench, Cluster, parse, until
 
 WIDTH, HEIGHT, MARGIN = 640, 300, 50
 
 Point = collections.namedtuple("Point", "seconds growing control")
 
 
-def start_clients(cluster, flags):
+def start_clients(cluster, seconds, flags):
     scripts = [CASES[name].script for name in LOADS[flags.load]]
     nodes = [int(port) - cluster.port for port in cluster.sql("select port from shardforge_ready_nodes").split()]
-    return [Bench(cluster, node, scripts, "-c", flags.clients // len(nodes), "-T", flags.warm + flags.secs + 1) for node in nodes]
+    return [Bench(cluster, node, scripts, "-c", flags.clients // len(nodes), "-T", seconds) for node in nodes]
 
 
-def run_period(clusters, flags):
-    """Returns the transactions in a second of each cluster, without the first seconds in which the clients connect and prepare."""
-    benches = [start_clients(cluster, flags) for cluster in clusters]
-    began = time.time() + flags.warm
+def commit_times(benches):
+    transactions = [own for bench in benches for own in bench.finish()]
+    if any(own.ms == float("inf") for own in transactions):
+        sys.exit("a transaction has failed")
+    return [own.end for own in transactions]
 
-    def rate(benches):
-        transactions = [own for bench in benches for own in bench.finish()]
-        if any(own.ms == float("inf") for own in transactions):
-            sys.exit("a transaction has failed")
-        return sum(began <= own.end < began + flags.secs for own in transactions) / flags.secs
 
-    return list(map(rate, benches))
+def watch(cluster, seconds, flags):
+    """Waits, and prints the leaders and the share of its quota that each node has used in each period."""
+    for _ in range(seconds // flags.period):
+        before = cluster.processor_seconds()
+        time.sleep(flags.period)
+        shares = (f"{(now - then) / flags.period / flags.quota:.2f}" for now, then in zip(cluster.processor_seconds(), before))
+        print("leaders:", cluster.layout(), " used:", *shares, flush=True)
+
+
+def points_of(times, began, seconds, flags):
+    """Returns a point for each period. `times` has the times of the commits of the growing cluster, and those of the control."""
+    counts = [collections.Counter((end - began) // flags.period for end in own) for own in times]
+    return [Point((period + 1) * flags.period, *(own[period] / flags.period for own in counts)) for period in range(seconds // flags.period)]
 
 
 def plot(points, joined):
@@ -67,36 +74,35 @@ def plot(points, joined):
 
 
 def ratio(points):
-    return statistics.median(point.growing / point.control for point in points)
+    return sum(point.growing for point in points) / sum(point.control for point in points)
 
 
 def main():
-    flags = parse(__doc__, dict(load="update", quota=0.16, clients=96, warm=2, secs=8, before=30, after=180, port=31000, plot=""))
-    points = []
+    flags = parse(__doc__, dict(load="tpcc", quota=0.15, clients=96, period=10, before=60, after=180, port=31000, plot=""))
     with Cluster(3, flags.port) as growing, Cluster(3, flags.port + 100) as control:
         clusters = [growing, control]
         for cluster in clusters:
             cluster.start(1)
             cluster.sql(SCHEMA, cluster.leaders()[0])
-        began = time.monotonic()
-
-        def run_until(seconds):
-            for cluster in clusters:
-                cluster.limit(flags.quota)
-            while time.monotonic() - began < seconds:
-                rates = run_period(clusters, flags)
-                points.append(point := Point(time.monotonic() - began, *rates))
-                leaders = growing.sql("select string_agg(leader, ' ' order by shard) from shardforge_shards")
-                print(f"{point.seconds:4.0f} s {point.growing:7.0f} tps, control {point.control:7.0f}  leaders: {leaders}", flush=True)
-
-        run_until(flags.before)
-        joined, ratio_before = points[-1].seconds, ratio(points)
+            cluster.limit(flags.quota)
+        began = time.time()
+        first_benches = [start_clients(cluster, flags.before + flags.period, flags) for cluster in clusters]
+        watch(growing, flags.before, flags)
         for _ in range(3):
             growing.add_node()
-        run_until(joined + flags.after)
+        growing.limit(flags.quota)
+        until(lambda: growing.sql("select count(*) from shardforge_ready_nodes") == "6", "six nodes are ready")
+        first_times = list(map(commit_times, first_benches))
+        later_benches = [start_clients(cluster, flags.after, flags) for cluster in clusters]
+        watch(growing, flags.after, flags)
+        times = [first + commit_times(benches) for first, benches in zip(first_times, later_benches)]
+    points = points_of(times, began, flags.before + flags.period + flags.after, flags)
+    for point in points:
+        print(f"{point.seconds:4} s {point.growing:7.0f} tps, control {point.control:7.0f}")
     if flags.plot:
-        pathlib.Path(flags.plot).write_text(plot(points, joined))
-    print(f"six nodes to three: {ratio(points[-5:]):.2f}; three to three: {ratio_before:.2f}")
+        pathlib.Path(flags.plot).write_text(plot(points, flags.before))
+    last_minute, before = points[-60 // flags.period :], points[: flags.before // flags.period]
+    print(f"{flags.load}: six nodes to three: {ratio(last_minute):.2f}; three to three: {ratio(before):.2f}")
 
 
 if __name__ == "__main__":

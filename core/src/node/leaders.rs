@@ -16,7 +16,7 @@ use super::shared::Shared;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::recovery::health::{HealthReport, ReplicaHealth, SpaceLevel};
+use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
 use shardforge_kv::shard::balance::{Balance, LedShard, NodeLoad, OVERLOAD};
 
 /// A shard is busy if it causes more than one part in so many of the load at which a node is overloaded.
@@ -196,23 +196,20 @@ pub(super) fn busy_shards(shared: &Shared) -> BTreeSet<ShardId> {
     rates.into_iter().filter(is_busy).map(|(shard, _)| shard).collect()
 }
 
-fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {
-    let led_requests = |replica: &ReplicaHealth| match replica.led_term {
-        Some(_) => u64::from(replica.requests_per_s),
-        None => 0,
-    };
-    let of_peer = |report: &HealthReport| NodeLoad {
-        percent: report.load_percent.into(),
-        transactions_per_s: report.connection.transactions_per_s,
-        requests_per_s: report.replicas.values().map(led_requests).sum(),
-    };
-    let local = NodeLoad {
+/// Returns the load of this node.
+pub(super) fn local_load(shared: &Shared) -> NodeLoad {
+    let hosts = shared.all_hosts();
+    NodeLoad {
         percent: shared.leaders.load_percent.get().into(),
         transactions_per_s: shared.leaders.rate.get(),
-        requests_per_s: shared.all_hosts().iter().map(|host| led_requests(&host.health())).sum(),
-    };
+        requests_per_s: hosts.iter().map(|host| host.health().led_requests_per_s()).sum(),
+    }
+}
+
+fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {
+    let local = (shared.me(), local_load(shared));
     let health = shared.recovery.health.borrow();
-    health.peers().map(|(id, report)| (id, of_peer(report))).chain([(shared.me(), local)]).collect()
+    health.peers().map(|(id, report)| (id, report.load())).chain([local]).collect()
 }
 
 /// Returns the shards that this node leads. Their successors are at home, if the cluster has one.

@@ -10,7 +10,7 @@ use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::elections::{self, Elections};
 use super::host::ShardHost;
-use super::leaders::begin_hand_over;
+use super::leaders::{begin_hand_over, local_load};
 use super::links::{self, PeerRoute};
 use super::membership::Peer;
 use super::message::PeerMessage;
@@ -118,7 +118,8 @@ pub(super) fn tick(shared: &Rc<Shared>) {
     let now = shared.step.now().mono;
     let space = space_level(shared);
     let recovery = &shared.recovery;
-    recovery.health.borrow_mut().tick(now, space);
+    let load = local_load(shared);
+    recovery.health.borrow_mut().tick(now, space, load);
     let topology = shared.topology();
 
     // Collect the present problems.

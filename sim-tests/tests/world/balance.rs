@@ -29,6 +29,11 @@ fn run_loaded(world: &mut World, seconds: u32, shard_percent: usize) {
     }
 }
 
+fn handovers(world: &World) -> Vec<String> {
+    let lines = world.trace().lines().iter().filter(|line| line.contains("handing the leadership"));
+    lines.cloned().collect()
+}
+
 #[test]
 fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
     let world = &mut start(3, |cluster| {
@@ -49,11 +54,6 @@ fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
     run_loaded(world, 35, 12);
     let spread = led(world);
     assert!(spread.iter().all(|count| (2..=5).contains(count)), "{spread:?}");
-    let handovers = |world: &World| {
-        let lines =
-            world.trace().lines().iter().filter(|line| line.contains("handing the leadership"));
-        Vec::from_iter(lines.cloned())
-    };
     let before = handovers(world);
     run_loaded(world, 25, 12);
     assert_eq!(handovers(world), before);
@@ -71,6 +71,36 @@ fn leaders_spread_under_load_stay_there_and_gather_afterwards() {
     );
     close(world, &books);
     assert_eq!(books.borrow().errors, [""; 0]);
+}
+
+#[test]
+fn a_load_that_slows_each_leader_moves_it_once() {
+    let world = &mut start(3, |cluster| cluster.config.initial_shard_count = 1);
+    execute(world, &["CREATE TABLE t (id serial PRIMARY KEY)"]);
+    let insert = "INSERT INTO t DEFAULT VALUES";
+    let _writers =
+        [1, 2, 3].map(|machine| pollers::start(world, n(machine), 1, insert, SECOND / 4));
+    let run_with_slow_leader = |world: &mut World, seconds, leader_percent| {
+        for _ in 0..seconds {
+            for node in [1, 2, 3].map(n) {
+                let leads = world.leader_of(ShardId(1)) == Some(node);
+                let (sync_ms, percent) = if leads { (120, leader_percent) } else { (1, 30) };
+                inject(world, Fault::SlowDisk(node, SECOND / 1_000 * sync_ms));
+                inject(world, Fault::Degrade(node, Degradation::Load(percent)));
+            }
+            world.run_for(SECOND);
+        }
+    };
+    let moves = |world: &World| {
+        let is_move = |line: &&String| line.contains("s1: handing") && line.contains("is slow");
+        handovers(world).iter().filter(is_move).count()
+    };
+    run_with_slow_leader(world, 50, 100);
+    assert_eq!(moves(world), 1, "{:#?}", handovers(world));
+
+    // The same delay without the overload is a fault.
+    run_with_slow_leader(world, 8, 30);
+    assert!(1 < moves(world), "{:#?}", handovers(world));
 }
 
 #[test]

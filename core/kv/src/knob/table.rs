@@ -489,7 +489,7 @@ knobs! {
     slow_delay_min: Duration = 50, 10..=200;
     /// The delays of a slow node are so many times those of another one.
     slow_factor: u32 = 5, 2..=10;
-    /// A slow node gets no leadership back for so long. The load itself may be what makes a leader slow.
+    /// A slow node gets no leadership back for so long. An overload counts as the same one after a shorter pause.
     slow_penalty: Duration = 30_000, 100..=10_000;
     /// Checks of the health without a completed sync after which the disk counts as failed: 20 s in production.
     stall_ticks: u32 = 80, 4..=40;

@@ -10,3 +10,4 @@ pub mod coordinator;
 pub mod delay;
 pub mod error;
 pub mod health;
+mod saturation;

@@ -12,11 +12,12 @@ use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::message::PeerMessage;
 use super::moves::{self, is_fit};
+use super::saturation::Saturation;
 use super::shared::Shared;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
+use shardforge_kv::recovery::health::{HealthReport, ReplicaHealth, SpaceLevel};
 use shardforge_kv::shard::balance::{Balance, LedShard, NodeLoad, OVERLOAD};
 
 /// A shard is busy if it causes more than one part in so many of the load at which a node is overloaded.
@@ -37,6 +38,8 @@ pub(super) struct Leaders {
     kept_at: RefCell<BTreeMap<ShardId, Mono>>,
     /// The last value of `Input::LoadMeasured`.
     pub(super) load_percent: Cell<u8>,
+    /// What the overloads of all leaders have shown.
+    pub(super) saturation: RefCell<Saturation>,
     /// The start of the overload, or the time at which it was last relieved.
     overloaded_since: Cell<Option<Mono>>,
     /// The shard that has overloaded this node and could not be given away, until `oversize` takes it.
@@ -196,20 +199,32 @@ pub(super) fn busy_shards(shared: &Shared) -> BTreeSet<ShardId> {
     rates.into_iter().filter(is_busy).map(|(shard, _)| shard).collect()
 }
 
+fn led_requests(replica: &ReplicaHealth) -> u64 {
+    replica.led_term.map_or(0, |_| replica.requests_per_s.into())
+}
+
+/// Returns the load that a peer has reported.
+pub(super) fn peer_load(report: &HealthReport) -> NodeLoad {
+    NodeLoad {
+        percent: report.load_percent.into(),
+        transactions_per_s: report.connection.transactions_per_s,
+        requests_per_s: report.replicas.values().map(led_requests).sum(),
+    }
+}
+
 /// Returns the load of this node.
 pub(super) fn local_load(shared: &Shared) -> NodeLoad {
-    let hosts = shared.all_hosts();
     NodeLoad {
         percent: shared.leaders.load_percent.get().into(),
         transactions_per_s: shared.leaders.rate.get(),
-        requests_per_s: hosts.iter().map(|host| host.health().led_requests_per_s()).sum(),
+        requests_per_s: shared.all_hosts().iter().map(|host| led_requests(&host.health())).sum(),
     }
 }
 
 fn node_loads(shared: &Shared) -> BTreeMap<NodeId, NodeLoad> {
     let local = (shared.me(), local_load(shared));
     let health = shared.recovery.health.borrow();
-    health.peers().map(|(id, report)| (id, report.load())).chain([local]).collect()
+    health.peers().map(|(id, report)| (id, peer_load(report))).chain([local]).collect()
 }
 
 /// Returns the shards that this node leads. Their successors are at home, if the cluster has one.

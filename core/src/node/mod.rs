@@ -62,6 +62,7 @@ mod quiet;
 pub mod repair;
 mod replicas;
 pub mod salvage;
+mod saturation;
 mod scrub;
 mod sessions;
 mod shared;

@@ -10,11 +10,12 @@ use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::elections::{self, Elections};
 use super::host::ShardHost;
-use super::leaders::{begin_hand_over, local_load};
+use super::leaders::begin_hand_over;
 use super::links::{self, PeerRoute};
 use super::membership::Peer;
 use super::message::PeerMessage;
 use super::repair::Repairs;
+use super::saturation;
 use super::shared::Shared;
 use super::{old_disk, repair, scrub};
 use shardforge_base::id::NodeId;
@@ -118,8 +119,8 @@ pub(super) fn tick(shared: &Rc<Shared>) {
     let now = shared.step.now().mono;
     let space = space_level(shared);
     let recovery = &shared.recovery;
-    let load = local_load(shared);
-    recovery.health.borrow_mut().tick(now, space, load);
+    saturation::measure(shared);
+    recovery.health.borrow_mut().tick(now, space);
     let topology = shared.topology();
 
     // Collect the present problems.
@@ -512,7 +513,7 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
             true if health.is_faster_than(peer) && !lacks_route() => return None,
             // The peer may have a cut link too, and then counts as slow.
             true if peer.connection.cut_links < health.connection.cut_links => "has a cut link",
-            true if health.connection.is_worse_than(peer.connection) && !peer.was_slow => {
+            true if saturation::is_better_connected(peer, &health) && !peer.was_slow => {
                 "is far from a majority"
             }
             _ => return None,

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::delay::DelayEstimate;
-use super::saturation::Saturation;
 use crate::knob;
-use crate::shard::balance::NodeLoad;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_base::time::Mono;
@@ -111,13 +109,6 @@ pub struct ReplicaHealth {
     pub requests_per_s: u32,
 }
 
-impl ReplicaHealth {
-    /// The requests in a second that it gets as the leader.
-    pub fn led_requests_per_s(self) -> u64 {
-        self.led_term.map_or(0, |_| self.requests_per_s.into())
-    }
-}
-
 /// How well a node is placed for leading shards.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Connection {
@@ -182,17 +173,6 @@ pub struct HealthReport {
     pub read_delay: Duration,
 }
 
-impl HealthReport {
-    /// The load of the node.
-    pub fn load(&self) -> NodeLoad {
-        NodeLoad {
-            percent: self.load_percent.into(),
-            transactions_per_s: self.connection.transactions_per_s,
-            requests_per_s: self.replicas.values().map(|each| each.led_requests_per_s()).sum(),
-        }
-    }
-}
-
 /// Measurements of this node, and the reports of the others.
 #[derive(Debug, Default)]
 pub struct HealthChecker {
@@ -204,6 +184,8 @@ pub struct HealthChecker {
     pub read_delay: DelayEstimate,
     /// The wait for the log or the thread. Peers get this upper estimate, so that equal nodes do not seem different by chance.
     pub stall_delay: DelayEstimate,
+    /// The delay that any node must expect under the load of this one. It is zero if that is not known.
+    pub saturated_delay: Duration,
     /// The distance and the load of this node.
     pub connection: Connection,
     /// The ticket whose sync is being timed, with the time of its append.
@@ -215,7 +197,6 @@ pub struct HealthChecker {
     last_tick: Option<Mono>,
     stalled_ticks: u32,
     penalty_until: Mono,
-    saturation: Saturation,
     peers: BTreeMap<NodeId, (Mono, HealthReport)>,
 }
 
@@ -241,7 +222,7 @@ impl HealthChecker {
     }
 
     /// Ends one period of measurements. A log that waits for free space is not stalled.
-    pub fn tick(&mut self, now: Mono, space: SpaceLevel, load: NodeLoad) {
+    pub fn tick(&mut self, now: Mono, space: SpaceLevel) {
         let late = self
             .last_tick
             .replace(now)
@@ -256,14 +237,17 @@ impl HealthChecker {
         self.stall_delay.record(self.delays[TICKS - 1]);
         self.stalled_ticks += u32::from(self.timed.is_some() && space < SpaceLevel::Full);
         self.peers.retain(|_, (at, _)| now.since(*at) < knob::health_report_ttl() + late);
-        let peers: Vec<_> = self.peers().map(|(_, peer)| (peer.load(), peer.was_slow)).collect();
-        self.saturation.update(now, knob::health_every() * TICKS as u32, load, &peers);
         let is_better = |peer: &HealthReport| {
             !peer.replicas.is_empty() && self.connection.is_worse_than(peer.connection)
         };
         if self.is_slow() || self.peers().any(|(_, peer)| is_better(peer)) {
             self.penalty_until = now + knob::slow_penalty();
         }
+    }
+
+    /// The time over which [`Self::delay`] is measured.
+    pub fn delay_window() -> Duration {
+        knob::health_every() * TICKS as u32
     }
 
     /// The delay that most of the recent periods have reached.
@@ -279,9 +263,9 @@ impl HealthChecker {
         is_much_longer(peer.delay.max(peer.sync_delay), local_delay)
     }
 
-    /// Whether this node is much slower than a peer, and its load does not explain that.
+    /// Whether this node is much slower than a peer would be under its load.
     pub fn is_slower_than(&self, peer: &HealthReport) -> bool {
-        is_much_longer(self.delay(), peer.delay) && !self.saturation.explains_delay()
+        is_much_longer(self.delay(), peer.delay.max(self.saturated_delay))
     }
 
     /// Whether a peer with replicas is much faster.
@@ -341,7 +325,7 @@ mod tests {
         let peer = HealthReport::default();
         for tick in 1..=24_u32 {
             let now = Mono::ZERO + tick * knob::health_every();
-            checker.tick(now, SpaceLevel::Normal, NodeLoad::default());
+            checker.tick(now, SpaceLevel::Normal);
             assert!(tick != 12 || checker.is_slower_than(&peer));
             if tick < 12 && tick.is_multiple_of(3) {
                 checker.appended(now, tick.into());
@@ -357,11 +341,10 @@ mod tests {
         let peer = HealthReport::default();
         let at = |tick: u32| Mono::ZERO + tick * knob::health_every();
         checker.appended(at(0), 1);
-        checker.tick(at(0), SpaceLevel::Normal, NodeLoad::default());
-        checker.tick(at(1_000), SpaceLevel::Normal, NodeLoad::default());
+        checker.tick(at(0), SpaceLevel::Normal);
+        checker.tick(at(1_000), SpaceLevel::Normal);
         assert!(!checker.is_slower_than(&peer) && !checker.is_stalled());
-        (1_001..1_080)
-            .for_each(|tick| checker.tick(at(tick), SpaceLevel::Normal, NodeLoad::default()));
+        (1_001..1_080).for_each(|tick| checker.tick(at(tick), SpaceLevel::Normal));
         assert!(checker.is_slower_than(&peer) && checker.is_stalled());
     }
 }

@@ -10,4 +10,3 @@ pub mod coordinator;
 pub mod delay;
 pub mod error;
 pub mod health;
-mod saturation;

@@ -352,6 +352,11 @@ pub fn put_field(out: &mut Vec<u8>, field: Option<&str>, options: &CopyOptions, 
 }
 
 fn put_text(out: &mut Vec<u8>, field: &str, delimiter: u8) {
+    // This test has no branches, so it takes many bytes at once.
+    let may_need_escape = |byte: u8| (byte < b' ') | (byte == b'\\') | (byte == delimiter);
+    if !field.bytes().fold(false, |any, byte| any | may_need_escape(byte)) {
+        return out.extend_from_slice(field.as_bytes());
+    }
     for byte in field.bytes() {
         let letter = match byte {
             8 => b'b',

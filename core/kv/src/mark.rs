@@ -226,7 +226,8 @@ marks! {
     FillProposed, Occasional: "a schema change writes rows";
     CatalogProposed, Occasional: "a schema change commits";
     FenceAbandoned, Occasional: "a leader finds a fence without an owner";
-    IndexBatchFilled, Occasional: "an online build writes entries";
+    IndexLoaded, Occasional: "an online build has loaded the entries of a snapshot";
+    IndexBatchFilled, Occasional: "an online build handles changed rows";
     IndexPhaseEnded, Occasional: "an online build ends a phase";
     // Splits and merges
     RetirementProposed, Occasional: "a shard retires";

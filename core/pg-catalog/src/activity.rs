@@ -214,10 +214,12 @@ pub(crate) fn index_builds(source: &Source<'_>) -> impl Iterator<Item = Row> {
         let builds =
             table.indexes.iter().filter_map(|index| Some((index.oid, index.options.build?)));
         builds.filter_map(move |(index, build)| {
+            let done = rows_done(source, build.session.0, index);
             let phase = match build.phase {
                 _ if build.attempts.is_abandoned => return None,
+                BuildPhase::DeleteOnly if Some(0) < done => "building index",
                 BuildPhase::DeleteOnly => "waiting for writers before build",
-                BuildPhase::WriteOnly => "building index",
+                BuildPhase::WriteOnly => "index validation: scanning table",
                 BuildPhase::Replaced => "waiting for readers before marking dead",
                 BuildPhase::Dropping => "waiting for readers before dropping",
                 BuildPhase::Failed => return None,
@@ -260,6 +262,13 @@ pub(crate) fn table_jobs(source: &Source<'_>) -> impl Iterator<Item = Row> {
     })
 }
 
+/// Returns the rows that a session has done for an object, if it runs on this node.
+fn rows_done(source: &Source<'_>, process: u32, object: u32) -> Option<i64> {
+    let sessions = source.context.services.common.sessions.lock();
+    let (running, done) = sessions.by_process.get(&process)?.progress;
+    Some(if running == object { done } else { 0 })
+}
+
 /// Adds the rows that a session of this node has done for an object, if the role may see them.
 fn with_progress(
     line: RowBuilder,
@@ -273,10 +282,8 @@ fn with_progress(
     let may_count = [table.owner, READ_ALL_STATS]
         .into_iter()
         .any(|role| authority.reaches(role, Reach::Privileges));
-    let progress =
-        services.common.sessions.lock().by_process.get(&process).map(|session| session.progress);
-    let Some((running, done)) = progress.filter(|_| may_count) else { return line };
-    line.int8("tuples_done", if running == object { done } else { 0 }).int8(
+    let Some(done) = rows_done(source, process, object).filter(|_| may_count) else { return line };
+    line.int8("tuples_done", done).int8(
         "tuples_total",
         services.common.statistics.current(table.oid).map_or(0, |known| known.rows as i64),
     )

@@ -75,28 +75,114 @@ fn a_failed_build_enforces_nothing_and_reindex_continues_it() {
     }
 }
 
+/// Lets a waiting build pass the transaction of one client, and then wait for that of another one.
+fn pass(world: &mut World, ending: &Client, beginning: &Client) {
+    world.query(beginning, "begin; lock t in row exclusive mode");
+    assert_eq!(complete(world, ending, "commit"), "COMMIT\n");
+}
+
+/// Begins a build, which then has loaded its entries and waits for the first returned client.
+fn start_loaded(definition: &str) -> (World, Client, [Client; 3]) {
+    let (mut world, [builder, first, second]) = start();
+    let writer = world.client();
+    world.query(&second, "begin; lock t in row exclusive mode");
+    assert_eq!(complete(&mut world, &builder, &format!("create {definition}")), "");
+    pass(&mut world, &second, &first);
+    let progress = "select phase, tuples_done from pg_stat_progress_create_index";
+    assert_eq!(world.query(&writer, progress), "building index|300\nSELECT 1\n");
+    (world, builder, [first, second, writer])
+}
+
 #[test]
-fn a_duplicate_that_is_removed_during_the_build_leaves_the_entry_of_its_twin() {
-    let (mut world, [builder, writer, _]) = start();
-    world.query(&writer, "update t set v = 1 where id = 300");
-    world.query(
-        &writer,
-        "begin isolation level read committed; select from t where id = 200 for update",
-    );
-    assert_eq!(complete(&mut world, &builder, "create unique index concurrently i on t (v)"), "");
-    assert!(
-        world
-            .query(&writer, "select tuples_done from pg_stat_progress_create_index")
-            .starts_with("199\n")
-    );
-    assert_eq!(
+fn a_build_does_not_wait_for_the_lock_of_an_unchanged_row() {
+    let (mut world, [builder, locker, _]) = start();
+    world.query(&locker, "begin isolation level read committed; select from t for update");
+    let answer = complete(&mut world, &builder, "create unique index concurrently i on t (v)");
+    assert_eq!(answer, "CREATE INDEX\n");
+}
+
+#[test]
+fn rows_that_change_during_the_load_get_their_present_entries() {
+    for index in ["(nap(v))", "using gin ((array[nap(v), 7]))", "(id) include (v) where 0 < nap(v)"]
+    {
+        let (mut world, [builder, writer, _]) = start();
+        world.query(&writer, "create function nap(v int) returns int immutable language plpgsql as
+            $$ begin perform pg_advisory_xact_lock_shared(1); return v; end $$; select pg_advisory_lock(1)");
+        let create = format!("create index concurrently i on t {index}");
+        send_waiting(&mut world, &builder, &create);
+        later(&mut world, &builder);
+        let changes = "update t set v = -v where id % 7 = 0; delete from t where id % 5 = 0;
+            update t set id = -id where id % 11 = 0; insert into t values (1000, 5); vacuum t";
+        for change in changes.split(';') {
+            assert!(!complete(&mut world, &writer, change).contains("ERROR"), "{change}");
+        }
+        complete(&mut world, &writer, "select pg_advisory_unlock(1)");
+        assert_eq!(later(&mut world, &builder), "CREATE INDEX\n");
+        assert_eq!(world.query(&writer, INDEXES), "i true|{}\nSELECT 1\n", "{index}");
+    }
+}
+
+#[test]
+fn a_transaction_that_began_before_the_load_commits_after_it() {
+    for level in ["read committed", "repeatable read", "serializable"] {
+        let (mut world, [builder, first, writer]) = start();
+        world.query(&first, "begin; lock t in row exclusive mode");
+        assert_eq!(complete(&mut world, &builder, "create index concurrently i on t (v)"), "");
         world.query(
             &writer,
-            "delete from t where id = 300; update t set v = -1 where id = 200; commit"
-        ),
-        "DELETE 1\nUPDATE 1\nCOMMIT\n"
-    );
+            &format!("begin isolation level {level}; update t set v = 0 where v < 9"),
+        );
+        complete(&mut world, &first, "commit");
+        assert_eq!(complete(&mut world, &writer, "commit"), "COMMIT\n", "{level}");
+        assert_eq!(later(&mut world, &builder), "CREATE INDEX\n");
+        assert_eq!(world.query(&writer, INDEXES), "i true|{}\nSELECT 1\n");
+    }
+}
+
+#[test]
+fn a_build_ends_on_a_table_that_each_commit_empties() {
+    let (mut world, [client, ..]) = start();
+    world.query(&client, "create temp table e (v int) on commit delete rows");
+    assert_eq!(world.query(&client, "create index concurrently i on e (v)"), "CREATE INDEX\n");
+    assert_eq!(world.query(&client, "reindex index concurrently i"), "REINDEX\n");
+}
+
+#[test]
+fn a_unique_index_is_enforced_from_its_second_phase_on() {
+    let (mut world, builder, [first, second, writer]) =
+        start_loaded("unique index concurrently i on t (v)");
+    world.query(&writer, "delete from t where id = 1");
+    pass(&mut world, &first, &second);
+    assert_eq!(world.query(&writer, "insert into t values (301, 1)"), "INSERT 0 1\n");
+    assert!(world.query(&writer, "insert into t values (302, 2)").contains("23505"));
+    complete(&mut world, &second, "commit");
     assert_eq!(later(&mut world, &builder), "CREATE INDEX\n");
+    assert_eq!(world.query(&writer, INDEXES), "i true|{}\nSELECT 1\n");
+}
+
+#[test]
+fn a_duplicate_after_the_load_fails_the_build_unless_it_is_removed() {
+    for (removed, answer) in [(301, "CREATE INDEX"), (1, "CREATE INDEX"), (2, "ERROR 23505")] {
+        let (mut world, builder, [first, _, writer]) =
+            start_loaded("unique index concurrently i on t (v)");
+        world.query(&writer, "insert into t values (301, 1)");
+        world.query(&writer, &format!("delete from t where id = {removed}"));
+        complete(&mut world, &first, "commit");
+        assert!(later(&mut world, &builder).starts_with(answer), "{removed}");
+        let is_valid = removed != 2;
+        assert_eq!(world.query(&writer, INDEXES), format!("i {is_valid}|{{}}\nSELECT 1\n"));
+    }
+}
+
+#[test]
+fn a_session_that_has_lost_its_build_to_another_one_ends_with_it() {
+    let (mut world, builder, [first, second, writer]) =
+        start_loaded("index concurrently i on t (v)");
+    assert_eq!(complete(&mut world, &second, "reindex index concurrently i"), "");
+    world.query(&writer, "update t set v = 0 where id < 9");
+    complete(&mut world, &first, "commit");
+    assert_eq!(later(&mut world, &builder), "CREATE INDEX\n");
+    assert_eq!(later(&mut world, &second), "REINDEX\n");
     assert_eq!(world.query(&writer, INDEXES), "i true|{}\nSELECT 1\n");
 }
 

@@ -256,12 +256,23 @@ fn a_deadlock_names_the_advisory_lock_that_its_victim_has_waited_for() {
 #[test]
 fn an_index_build_fails_if_the_holder_of_a_row_waits_for_its_advisory_lock() {
     let (mut world, one, two, _) = world();
+    let writer = world.client();
+    let pause = |world: &mut World| (0..40).for_each(|_| world.advance(Duration::from_millis(50)));
     world.query(&one, "select pg_advisory_lock(7)");
+
+    // The build waits for one session before its load, and for another one afterwards. It then locks the changed row.
+    world.query(&two, "begin; lock t in row exclusive mode");
+    send_waiting(&mut world, &one, "create index concurrently on t (b)");
+    pause(&mut world);
+    world.query(&writer, "begin; lock t in row exclusive mode");
+    world.query(&two, "commit");
+    pause(&mut world);
+    world.query(&two, "update t set b = b where a = 1");
     world.query(&two, "begin isolation level read committed; select from t where a = 1 for update");
     send_waiting(&mut world, &two, "select pg_advisory_lock(7)");
-    let mut answer = world.query(&one, "create index concurrently on t (b)");
-    world.advance(Duration::from_secs(1));
-    answer += &new_replies(&mut world, &one);
+    world.query(&writer, "commit");
+    pause(&mut world);
+    let answer = new_replies(&mut world, &one);
     assert!(answer.starts_with("ERROR 40P01") && !answer.contains("continues"), "{answer}");
 }
 

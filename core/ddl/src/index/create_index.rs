@@ -15,6 +15,7 @@ use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::current_row::check_no_cursor;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::protocol::NoticeSeverity;
 
 pub(crate) async fn create_index(
@@ -29,7 +30,10 @@ pub(crate) async fn create_index(
         let skipped = create.if_not_exists && is_taken(catalog, &table, create.name.as_ref());
         Ok((!skipped).then_some(table))
     };
-    let is_online = create.concurrently;
+    // No other session writes a temporary table, and ON COMMIT may replace its storage after each step of a job.
+    let is_online = create.concurrently
+        && !names::table(context, &*context.open.catalog().await?, &create.table)
+            .is_ok_and(|table| is_temporary(&table.schema));
     let mode = if is_online { TableLockMode::ShareUpdateExclusive } else { TableLockMode::Share };
     let locked = lock::bind_against(context, mode, find).await?;
     let Some(locked) = locked else {

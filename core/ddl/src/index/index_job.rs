@@ -1,12 +1,13 @@
-//! Builds an index while its table is written. Each step is a short transaction.
+//! Builds an index while its table is written. Each step is a transaction.
 //!
-//! The descriptor has the phase ([`BuildPhase`]), so any session can continue, also beside another one. In each phase the job
-//! waits for the transactions with older descriptors, places a fence against those that it has missed, and publishes the next phase.
+//! The descriptor has the phase ([`BuildPhase`]), so any session can continue. In each phase the job waits for the transactions
+//! with older descriptors, places a fence against those that it has missed, and publishes the next phase. A session begins with a load
+//! of its own (`online_load`), after which the index is in its first phase again.
 //!
 //! # Invariants
 //!
 //! * Writers that can commit are at most one phase apart.
-//! * An entry is written only under the lock of its row. So each entry has a row, in all phases.
+//! * From the phase `WriteOnly` on, each entry has a row.
 //!
 //! # Source
 //!
@@ -16,19 +17,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::common::{lock, names};
+use crate::index::online_load::{CatchUp, IndexLoad};
 use crate::maintenance;
 use crate::table::{backfill, foreign_key, new_version};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::id::{IndexId, TableId};
-use shardforge_base::key::Span;
-use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::id::TableId;
+use shardforge_base::routing::IndexRef;
 use shardforge_base::table_lock::TableLockMode;
 use shardforge_base::time::{Mono, Wall};
-use shardforge_execute::write::TableWriter;
-use shardforge_kv::knob;
-use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{CommandNumber, LockWait, Locking, ScanRequest};
+use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -38,29 +36,31 @@ use shardforge_sql::store::table_access::TableAccess;
 /// The first and the longest pause before the job looks again at what it waits for.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// How often a unique index is filled, if writers keep removing duplicates.
-const FILLS_MAX: u32 = 4;
+/// How often a unique index is loaded, if writers keep removing duplicates.
+const LOADS_MAX: u32 = 4;
 
 /// The work on one index. A step returns its successor, which counts once the step has committed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct IndexJob {
     /// The OID of the index.
     pub index: u32,
-    /// The number of rows that have got their entries.
+    /// The number of rows that it has handled.
     pub rows: i64,
     /// The time to wait before the step.
     pub pause: Duration,
     /// The storage of the table and the start of the phase, to which `next` belongs.
     state: Option<(TableId, u32)>,
     next: Step,
-    fills: u32,
+    load: Option<IndexLoad>,
+    /// How often a unique index has differed from its table.
+    mismatches: u32,
     /// The versions of referring tables whose writers may lock the entries of a replaced index.
     referring: Vec<IndexRef>,
     /// Whether the job ends with the removal of the index.
     is_dropping: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 enum Step {
     #[default]
     Begin,
@@ -69,8 +69,9 @@ enum Step {
     /// Waits for these transactions, by process and number, since this time.
     Wait(Vec<(u32, u64)>, Mono),
     Fence,
-    /// Writes the entries of so many rows at the start of a span.
-    Fill(Span, usize),
+    Load,
+    /// Handles the rows that have changed since the load. The first step begins their search.
+    CatchUp(Option<Box<CatchUp>>),
     Compare,
     Publish,
 }
@@ -182,7 +183,7 @@ impl IndexJob {
 
     /// Whether its next step computes entries, and so runs the code of the index.
     pub fn is_filling(&self) -> bool {
-        matches!(self.next, Step::Fill(..))
+        matches!(self.next, Step::Load | Step::CatchUp(_))
     }
 
     /// Takes one step in a new transaction at READ COMMITTED. Returns `None` if the job is complete.
@@ -198,16 +199,25 @@ impl IndexJob {
         let Some(build) = table.indexes[at].options.build else { return Ok(None) };
         self.is_dropping = matches!(build.phase, BuildPhase::Replaced | BuildPhase::Dropping);
 
-        // Start again if the table has other storage, or the build is in another phase.
-        if self.state.replace((table.id, build.since)) != self.state {
+        // Start again if the table or the index has other storage, or the build is in another phase.
+        let storage = (table.id, table.indexes[at].id);
+        let is_load_lost = self.load.take_if(|load| load.storage != storage).is_some();
+        if self.state.replace((table.id, build.since)) != self.state || is_load_lost {
             self.next = Step::Begin;
         }
         let access = Rc::new(TableAccess::new(Rc::clone(&table)));
         let longer = (2 * std::mem::take(&mut self.pause)).clamp(PAUSE_MIN, PAUSE_MAX);
-        let first_batch = || Step::Fill(access.span(IndexId(0)), knob::build_first_rows());
+
+        // Two sessions would replace each other's loads. So the one that has lost the build waits for its end.
+        let is_building = matches!(build.phase, BuildPhase::DeleteOnly | BuildPhase::WriteOnly);
+        let needs_load = is_building && self.load.is_none();
+        if needs_load && build.session != session_of(context) && !build.attempts.is_abandoned {
+            (self.next, self.pause) = (Step::Begin, longer);
+            return Ok(Some(self));
+        }
 
         // Batches and comparisons use the table as a writer does. If that is not possible now, wait and repeat.
-        if matches!(self.next, Step::Fill(..) | Step::Compare)
+        if matches!(self.next, Step::CatchUp(_) | Step::Compare)
             && !context.open.txn.use_table(table.id, TableLockMode::RowExclusive)
         {
             context
@@ -227,35 +237,32 @@ impl IndexJob {
                 self.referring = foreign_key::renew_referring(table.oid, old, context).await?;
                 Step::List
             }
-            // Wait for the transactions that began before this phase, with growing pauses.
+            // Wait for the transactions that began before this phase, with growing pauses. A load needs no fence.
             waiting @ (Step::Begin | Step::List | Step::Wait(..)) => {
                 self.pause = longer;
-                older_transactions(waiting, table.id, &self.referring, build.phase, context).await?
-            }
-            Step::Fence => {
-                self.fence(IndexRef { version: build.since - 1, ..access.rows() }, context).await?;
-                if build.phase == BuildPhase::WriteOnly { first_batch() } else { Step::Publish }
-            }
-            Step::Fill(span, count) => {
-                // Fill one batch as the table's owner. After a lock conflict, repeat it with a quarter of the rows.
-                let owner = context.as_owner(&catalog, table.owner);
-                match fill_batch(&access, at, span.clone(), count, &owner).await {
-                    Ok((rows, rest)) => self.filled(rows, rest, count, table.indexes[at].unique),
-                    Err(error)
-                        if error.state == sqlstate::LOCK_NOT_AVAILABLE && !error.is_raised =>
-                    {
-                        self.pause = longer * u32::from(count == 1);
-                        Step::Fill(span, count.div_ceil(4))
-                    }
-                    Err(error) => return Err(backfill::could_not_create(error, &table)),
+                let referring = &self.referring;
+                match older_transactions(waiting, table.id, referring, build.phase, context).await?
+                {
+                    Step::Fence if needs_load => Step::Load,
+                    next => next,
                 }
             }
+            Step::Load => self.load(context).await.map(|()| Step::Begin)?,
+            Step::Fence => {
+                self.fence(IndexRef { version: build.since - 1, ..access.rows() }, context).await?;
+                if is_building { Step::CatchUp(None) } else { Step::Publish }
+            }
+            Step::CatchUp(rest) => {
+                let owner = context.as_owner(&catalog, table.owner);
+                self.catch_up(rest, &access, at, longer, &owner).await?
+            }
             Step::Compare => {
-                // Fill the index again if its entries differ from the rows.
+                // Load the index again if its entries differ from the rows.
                 if self.is_complete(&table, &context.as_owner(&catalog, table.owner)).await? {
                     Step::Publish
                 } else {
-                    first_batch()
+                    self.load = None;
+                    Step::Load
                 }
             }
             Step::Publish => self.next_phase(context).await.map(|()| Step::Begin)?,
@@ -275,12 +282,53 @@ impl IndexJob {
         Ok(())
     }
 
-    /// Returns the step after a batch of at most `count` rows.
-    fn filled(&mut self, rows: usize, rest: Option<Span>, count: usize, is_unique: bool) -> Step {
-        shardforge_kv::mark!(IndexBatchFilled);
-        self.rows += rows as i64;
-        let last = if is_unique { Step::Compare } else { Step::Publish };
-        rest.map_or(last, |rest| Step::Fill(rest, (2 * count).min(knob::build_rows_max())))
+    /// Loads the entries into new storage, and publishes that in the first phase.
+    async fn load(&mut self, context: &ExecContext) -> Result<(), SqlError> {
+        publish(self.index, context, async |table, at, build| {
+            if self.state != Some((table.id, build.since)) {
+                return Ok(false);
+            }
+            let load = IndexLoad::run(table, at, context).await?;
+            shardforge_kv::mark!(IndexLoaded);
+            let phase = BuildPhase::DeleteOnly;
+            table.indexes[at].id = load.storage.1;
+            table.indexes[at].options.build =
+                Some(IndexBuild { phase, since: table.version, ..build });
+            (self.rows, self.load) = (load.rows as i64, Some(load));
+            Ok(true)
+        })
+        .await
+    }
+
+    /// Handles a batch of changed rows, and returns the next step. A conflict with a lock shrinks the batch. That of one row causes a pause.
+    async fn catch_up(
+        &mut self,
+        rest: Option<Box<CatchUp>>,
+        access: &Rc<TableAccess>,
+        at: usize,
+        pause: Duration,
+        context: &ExecContext,
+    ) -> Result<Step, SqlError> {
+        let Some(load) = &self.load else { return Ok(Step::Begin) };
+        let mut rest = match rest {
+            Some(rest) => rest,
+            None => Box::new(load.begin_catch_up(access, context).await?),
+        };
+        let table = &access.descriptor;
+        let index = &table.indexes[at];
+        match load.catch_up(&mut rest, access, at, context).await {
+            Ok(Some(rows)) => {
+                shardforge_kv::mark!(IndexBatchFilled);
+                self.rows += rows as i64;
+            }
+            Ok(None) if index.unique && index.options.takes_entries() => return Ok(Step::Compare),
+            Ok(None) => return Ok(Step::Publish),
+            Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE && !error.is_raised => {
+                self.pause = if rest.shrink() { Duration::ZERO } else { pause };
+            }
+            Err(error) => return Err(backfill::could_not_create(error, table)),
+        }
+        Ok(Step::CatchUp(Some(rest)))
     }
 
     /// Whether each row has its entry in a unique index. A writer that removes one of two equal rows may remove that of the other one.
@@ -296,8 +344,8 @@ impl IndexJob {
         else {
             return Ok(true);
         };
-        (self.fills, self.rows) = (self.fills + 1, 0);
-        if self.fills < FILLS_MAX { Ok(false) } else { Err(stopped(&difference)) }
+        (self.mismatches, self.rows) = (self.mismatches + 1, 0);
+        if self.mismatches < LOADS_MAX { Ok(false) } else { Err(stopped(&difference)) }
     }
 
     async fn next_phase(&self, context: &ExecContext) -> Result<(), SqlError> {
@@ -374,34 +422,4 @@ async fn older_transactions(
         }
         _ => Ok(Step::Wait(older, since)),
     }
-}
-
-/// Returns the number of rows that have got their entries, and the rest of the span.
-async fn fill_batch(
-    access: &Rc<TableAccess>,
-    at: usize,
-    span: Span,
-    rows_max: usize,
-    context: &ExecContext,
-) -> Result<(usize, Option<Span>), SqlError> {
-    // The job never waits while it has the lock of a row.
-    let txn = &context.open.txn;
-    let wait = if rows_max == 1 { LockWait::Forever } else { LockWait::No };
-    let batch = txn
-        .scan(ScanRequest {
-            index_ref: access.rows(),
-            route: Route::All,
-            span,
-            reverse: false,
-            rows_max,
-        })
-        .await?;
-    let count = batch.rows.len();
-    let keys = batch.rows.iter().map(|row| row.key.clone()).collect();
-    let newest = access
-        .lock(txn, keys, Locking { mode: LockMode::Shared, wait }, CommandNumber::NEWEST)
-        .await?;
-    let rows = newest.into_iter().flatten().collect();
-    TableWriter::new(context, Rc::clone(access)).backfill(at, rows).await?;
-    Ok((count, batch.resume))
 }

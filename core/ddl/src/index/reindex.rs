@@ -76,7 +76,8 @@ pub(crate) async fn reindex(
                 if concurrently { "that can be reindexed concurrently" } else { "to reindex" };
             names::notice(context, format!("table \"{last}\" has no indexes {which}"));
         }
-        rebuild(table.oid, copy.or(only), concurrently, verbose, context).await?;
+        let is_online = concurrently && !is_temporary(&table.schema);
+        rebuild(table.oid, copy.or(only), is_online, verbose, context).await?;
     }
     Ok(())
 }

@@ -18,8 +18,11 @@ use shardforge_execute::write::TableWriter;
 use shardforge_execute::write::encode::BatchEncoder;
 use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
+use shardforge_parser::ast::IsolationLevel;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::modes::Modes;
+use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -52,17 +55,48 @@ pub(crate) async fn table(
     new: &TableDescriptor,
     filling: &Filling,
 ) -> Result<(), SqlError> {
-    let owner = Box::new(context.as_owner(&*context.open.catalog().await?, old.owner));
-    owner.nesting.allows_writes.set(context.nesting.allows_writes.get());
-    fill_rows(&owner, old, new, filling).await
+    table_from(context, context, old, new, filling).await.map(drop)
 }
 
-async fn fill_rows(
+/// The same with the rows that the transaction of `source` finds. Returns their number.
+pub(crate) async fn table_from(
+    source: &ExecContext,
     context: &ExecContext,
     old: &Rc<TableDescriptor>,
     new: &TableDescriptor,
     filling: &Filling,
-) -> Result<(), SqlError> {
+) -> Result<usize, SqlError> {
+    let owner = Box::new(context.as_owner(&*context.open.catalog().await?, old.owner));
+    owner.nesting.allows_writes.set(context.nesting.allows_writes.get());
+    fill_rows(source, &owner, old, new, filling).await
+}
+
+/// Begins a further transaction that only reads. Its reads cannot conflict with writers.
+pub(crate) async fn begin_snapshot(context: &ExecContext) -> Result<Rc<OpenTransaction>, SqlError> {
+    let modes = Modes {
+        level: IsolationLevel::RepeatableRead,
+        read_only: true,
+        deferrable: false,
+        allows_stale: false,
+    };
+    let open = Rc::new(OpenTransaction::begin(&context.services, modes, false, Vec::new(), 0));
+    open.begin_statement(&context.services).await?;
+    Ok(open)
+}
+
+/// Returns a context of the same session for a transaction of [`begin_snapshot`].
+pub(crate) fn reader_of(snapshot: &Rc<OpenTransaction>, context: &ExecContext) -> ExecContext {
+    let services = Rc::clone(&context.services);
+    ExecContext::new(services, Rc::clone(snapshot), Rc::from([]), context.facts.clone())
+}
+
+async fn fill_rows(
+    reader: &ExecContext,
+    context: &ExecContext,
+    old: &Rc<TableDescriptor>,
+    new: &TableDescriptor,
+    filling: &Filling,
+) -> Result<usize, SqlError> {
     let rewrites = old.id != new.id;
     let source = TableAccess::new(Rc::clone(old));
     let target = Rc::new(TableAccess::new(Rc::new(new.clone())));
@@ -77,12 +111,13 @@ async fn fill_rows(
     };
     let wanted: Vec<usize> =
         wanted.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().collect();
-    let mut is_plain =
-        filling.values.is_none() && filling.checks.is_empty() && BatchEncoder::supports(new);
+    let mut is_plain = filling.values.is_none()
+        && filling.checks.is_empty()
+        && filled_indexes(old, new, filling).all(|at| BatchEncoder::supports(&new.indexes[at]));
     let mut rows = Rows::new(&source);
 
     // Convert and verify each row. Write it to the new storage, or write only its entries in the new indexes.
-    while let Some(batch) = rows.next(context).await? {
+    while let Some(batch) = rows.next(reader).await? {
         let is_first = std::mem::take(&mut is_plain);
         for found in batch {
             let row = match &filling.values {
@@ -103,7 +138,7 @@ async fn fill_rows(
         }
         // Without conversions and checks, workers take over after the first batch.
         if is_first {
-            Box::pin(fill_by_workers(context, &mut rows, new, filling, &wanted, &mut writer))
+            Box::pin(fill_by_workers(reader, &mut rows, new, filling, &wanted, &mut writer))
                 .await
                 .map_err(|error| could_not_create(error, new))?;
         }
@@ -112,14 +147,24 @@ async fn fill_rows(
     context.references.borrow_mut().entries.clear();
 
     // Exclusion constraints and deferrable keys are checked when all entries exist.
-    for (at, index) in new.indexes.iter().enumerate() {
-        if index.options.is_checked_later() && (rewrites || filling.indexes.contains(&at)) {
+    for index in filled_indexes(old, new, filling).map(|at| &new.indexes[at]) {
+        if index.options.is_checked_later() {
             check_entries(&target, index, context)
                 .await
                 .map_err(|error| could_not_create(error, new))?;
         }
     }
-    Ok(())
+    Ok(rows.count)
+}
+
+/// Returns the positions of the indexes that get entries.
+fn filled_indexes<'a>(
+    old: &TableDescriptor,
+    new: &TableDescriptor,
+    filling: &'a Filling,
+) -> impl Iterator<Item = usize> + use<'a> {
+    let rewrites = old.id != new.id;
+    (0..new.indexes.len()).filter(move |at| rewrites || filling.indexes.contains(at))
 }
 
 async fn converted(
@@ -199,6 +244,8 @@ pub struct Rows<'a> {
     left: Option<shardforge_base::key::Span>,
     /// Rows whose large values are not restored yet.
     waiting: Vec<Found>,
+    /// The number of rows that were read.
+    count: usize,
 }
 
 impl<'a> Rows<'a> {
@@ -207,7 +254,7 @@ impl<'a> Rows<'a> {
     }
 
     pub fn of_index(access: &'a TableAccess, index: IndexId) -> Self {
-        Self { access, index, waiting: Vec::new(), left: Some(access.span(index)) }
+        Self { access, index, waiting: Vec::new(), count: 0, left: Some(access.span(index)) }
     }
 
     /// Returns the next rows, or `None` at the end.
@@ -231,6 +278,11 @@ impl<'a> Rows<'a> {
         Ok(Some(self.waiting.drain(..count).collect()))
     }
 
+    fn note_read(&mut self, rows: usize, context: &ExecContext) {
+        self.count += rows;
+        context.note_progress(rows);
+    }
+
     async fn read(&mut self, span: Span, context: &ExecContext) -> Result<Vec<Found>, SqlError> {
         let request = ScanRequest {
             index_ref: self.access.index_ref(self.index),
@@ -241,7 +293,7 @@ impl<'a> Rows<'a> {
         };
         let batch = context.open.txn.scan(request).await?;
         self.left = batch.resume;
-        context.note_progress(batch.rows.len());
+        self.note_read(batch.rows.len(), context);
         context.tick(batch.rows.len()).await;
         Ok(batch.rows)
     }
@@ -269,12 +321,14 @@ async fn fill_by_workers(
     let table = new.clone();
     let not_null = filling.not_null.clone();
     let wanted = wanted.to_vec();
-    let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
+    let indexes = Vec::from_iter(filled_indexes(&rows.access.descriptor, new, filling));
 
     // A worker encodes one block. It returns `None` if a row is invalid.
     let encode = Arc::new(move |block: StoredBlock| {
         let mut encoder = BatchEncoder::new(&table, indexes.iter().copied());
+        let mut count = 0;
         for pair in block.keyed_rows() {
+            count += 1;
             let (key, stored) = pair.ok()?;
             let row = encoder
                 .access
@@ -287,7 +341,7 @@ async fn fill_by_workers(
                 encoder.add_entries(&row, &key.to_vec().into())
             }?;
         }
-        Some(encoder.finish())
+        Some((count, encoder.finish()))
     });
 
     // Keep up to three blocks in progress, and write the results in the order of their keys.
@@ -304,11 +358,12 @@ async fn fill_by_workers(
             ));
         }
         let Some((start, job)) = jobs.pop_front() else { return Ok(()) };
-        let Some(encoded) = job.await? else {
+        let Some((count, encoded)) = job.await? else {
             // The caller continues at this block, row by row.
             rows.left = Some(Span { start, ..span });
             return Ok(());
         };
+        rows.note_read(count, context);
         writer.put_encoded(encoded).await?;
     }
 }

@@ -7,19 +7,21 @@
 //!
 //! PostgreSQL 15: `ATAddForeignKeyConstraint`, including its error messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::common::{lock, names};
 use crate::security::authorizer;
-use crate::table::backfill::Rows;
 use crate::table::{check, new_version};
 use crate::types::collation;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::map::KeyedSet;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::table_lock::TableLockMode;
+use shardforge_execute::columnar::table_columns::TableColumns;
 use shardforge_execute::foreign_key::{ForeignLink, find_missing};
+use shardforge_kv::knob;
 use shardforge_parser::ast::{Name, ReferenceAction, References};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
@@ -29,7 +31,7 @@ use shardforge_planner::catalog::foreign_key::{
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::references::{encoded, values_of};
+use shardforge_sql::context::references::encoded;
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::store::rows::Locked;
 use shardforge_sql::store::table_access::TableAccess;
@@ -418,19 +420,32 @@ pub(crate) async fn validate(
         _ => Rc::clone(table), // refers to itself
     };
     let link = ForeignLink::new(&catalog, table, key, &parent)?;
-    let access = TableAccess::new(Rc::clone(table));
-    let mut rows = Rows::new(&access);
-    while let Some(batch) = rows.next(context).await? {
-        let mut values: BTreeMap<Vec<u8>, Vec<Datum>> = BTreeMap::new();
-        for found in batch {
-            let row = values_of(table, key, &access.decode(&found.row)?);
-            if !row.iter().all(Datum::is_null) {
-                values.insert(encoded(&row), row);
+    let ordinal = |id: &u16| table.columns.iter().position(|column| column.id == *id);
+    let ordinals = key.columns.iter().filter_map(ordinal).collect();
+    let mut columns = TableColumns::new(Rc::new(TableAccess::new(Rc::clone(table))), ordinals);
+
+    // Many rows refer to the same one. So only the first use of some values is checked.
+    let mut checked = KeyedSet::default();
+    let mut checked_bytes = 0;
+    while let Some(batches) = columns.next(context).await? {
+        let mut unchecked = Vec::new();
+        for batch in batches {
+            for values in batch.rows().filter(|values| !values.iter().all(Datum::is_null)) {
+                let bytes = encoded(&values);
+                let size = bytes.capacity() + 2 * size_of::<Vec<u8>>();
+                if checked.insert(bytes) {
+                    checked_bytes += size;
+                    unchecked.push(values);
+                }
             }
+            context.note_progress(batch.len);
+            context.tick(batch.len / 4).await;
         }
-        let values: Vec<_> = values.into_values().collect();
-        if let Some(missing) = find_missing(&link, &values, false, context).await? {
+        if let Some(missing) = find_missing(&link, &unchecked, false, context).await? {
             return Err(link.missing(missing, context));
+        }
+        if knob::validated_keys_bytes() < checked_bytes {
+            (checked, checked_bytes) = Default::default();
         }
     }
     Ok(())

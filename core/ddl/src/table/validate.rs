@@ -2,18 +2,14 @@
 //!
 //! All writers respect a constraint that is NOT VALID. So it is valid from any later snapshot on in which no row violates it.
 
-use std::rc::Rc;
-
 use crate::common::{lock, names};
 use crate::table::{backfill, foreign_key, new_version};
 use shardforge_base::error::SqlError;
 use shardforge_base::table_lock::TableLockMode;
-use shardforge_parser::ast::{IsolationLevel, Name, ObjectName};
+use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::context::modes::Modes;
-use shardforge_sql::context::transaction::OpenTransaction;
 
 /// Validates a constraint. Returns false if that needs the lock of the table, or if there is nothing to validate.
 pub(crate) async fn online(
@@ -44,17 +40,7 @@ pub(crate) async fn online(
         return Ok(false);
     };
     let old = &locked.value;
-    let services = &context.services;
-    // The reads of this transaction could conflict with the writers.
-    let modes = Modes {
-        level: IsolationLevel::RepeatableRead,
-        read_only: true,
-        deferrable: false,
-        allows_stale: false,
-    };
-    let open = Rc::new(OpenTransaction::begin(services, modes, false, Vec::new(), 0));
-    open.begin_statement(services).await?;
-    let snapshot = ExecContext::new(Rc::clone(services), open, Rc::from([]), context.facts.clone());
+    let snapshot = backfill::reader_of(&backfill::begin_snapshot(context).await?, context);
     let mut new = TableDescriptor { version: old.version + 1, ..(**old).clone() };
     if let Some(at) = check(old) {
         backfill::table(

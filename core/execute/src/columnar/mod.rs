@@ -18,6 +18,7 @@ pub(crate) mod set;
 pub(crate) mod sort;
 pub(crate) mod sorted_group;
 pub(crate) mod spill;
+pub mod table_columns;
 
 mod delta;
 mod scan;

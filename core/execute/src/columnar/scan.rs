@@ -107,7 +107,11 @@ pub(super) fn shape_of(table: &TableDescriptor, catalog_version: u64) -> u128 {
 
 impl BlockScan {
     /// Creates a scan without a cache. It begins with the last hashes of `later`.
-    fn new(access: Rc<TableAccess>, needed: Rc<[bool]>, mut later: Vec<HashRange>) -> Self {
+    pub(super) fn new(
+        access: Rc<TableAccess>,
+        needed: Rc<[bool]>,
+        mut later: Vec<HashRange>,
+    ) -> Self {
         Self {
             needed,
             counters: Arc::default(),

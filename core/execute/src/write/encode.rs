@@ -14,7 +14,7 @@ use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::work;
 use shardforge_kv::txn::types::WriteKind;
-use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::codec::LARGE_BYTES;
@@ -65,13 +65,9 @@ pub struct BatchEncoder {
 }
 
 impl BatchEncoder {
-    /// Whether the entries of a table's indexes can be made without evaluating expressions.
-    pub fn supports(table: &TableDescriptor) -> bool {
-        table.indexes.iter().all(|index| {
-            index.options.is_plain()
-                && !index.options.is_hashed()
-                && !index.options.is_checked_later()
-        })
+    /// Whether the entries of an index can be made without evaluating expressions.
+    pub fn supports(index: &IndexDescriptor) -> bool {
+        index.options.is_plain() && !index.options.is_hashed() && !index.options.is_checked_later()
     }
 
     /// Creates an encoder that makes the entries of the secondary indexes among these positions.
@@ -128,7 +124,7 @@ impl TableWriter<'_> {
         (self.is_bulk || self.refusals.is_some())
             && !self.refers
             && !crate::capture::may_record(table, self.context)
-            && BatchEncoder::supports(table)
+            && table.indexes.iter().all(BatchEncoder::supports)
             && table.triggers.is_empty()
             && table.checks.is_empty()
             && table.partitioning.is_none()

@@ -12,8 +12,9 @@ use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::WriteKind;
 use shardforge_kv::txn::types::{Found, LockWait};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
-use shardforge_sql::store::table_access::IndexEntry;
-use shardforge_value::datum::Datum;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::table_access::{IndexEntry, TableAccess};
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::is_identical;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,6 +22,18 @@ use std::rc::Rc;
 /// Returns the estimated memory of an entry that awaits its check, in bytes.
 pub(super) fn entry_bytes(key: &Key) -> usize {
     key.0.len() + 2 * size_of::<Key>()
+}
+
+/// Decodes the columns of a row that have the ordinals `wanted`, with their large values. The other columns are NULL.
+async fn key_values(
+    access: &TableAccess,
+    wanted: &[usize],
+    found: &mut Found,
+    context: &ExecContext,
+) -> Result<Row, SqlError> {
+    let needed = Vec::from_iter((0..access.decoder.width()).map(|at| wanted.contains(&at)));
+    crate::large::restore_one(access, found, (&needed, CommandNumber::NEWEST), context).await?;
+    access.decode_some(&found.row, wanted)
 }
 
 impl TableWriter<'_> {
@@ -53,20 +66,12 @@ impl TableWriter<'_> {
         let access = Rc::clone(&self.access);
         let context = self.context;
         let index = &access.descriptor.indexes[at];
-        let wanted = access.key_columns();
         let mut entries = Vec::new();
-        let needed = Vec::from_iter((0..access.decoder.width()).map(|at| wanted.contains(&at)));
+        let wanted = access.key_columns();
 
         // Compute the entries of the rows. The terms of an inverted index are written separately.
         for mut found in rows {
-            crate::large::restore_one(
-                &access,
-                &mut found,
-                (&needed, CommandNumber::NEWEST),
-                context,
-            )
-            .await?;
-            let row = &access.decode_some(&found.row, &wanted)?[..];
+            let row = &key_values(&access, &wanted, &mut found, context).await?[..];
             if index.options.is_inverted {
                 Box::pin(self.change_terms(at, None, Some((row, &found.key)))).await?;
             }
@@ -98,6 +103,43 @@ impl TableWriter<'_> {
             };
             self.push(index_ref, entry.hash, entry.key, kind, None, self.tags[at]);
         }
+        self.finish().await
+    }
+
+    /// Deletes the entries that a load has written for the rows with some keys. `loaded` finds the rows as the load did.
+    ///
+    /// # Errors
+    ///
+    /// 55P03 if another transaction has locked a unique key; nothing is written then.
+    pub async fn remove_loaded(
+        &mut self,
+        at: usize,
+        keys: Vec<Key>,
+        loaded: &ExecContext,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        let context = self.context;
+        let index = &access.descriptor.indexes[at];
+        let wanted = access.key_columns();
+        let keys = access.routed(keys)?;
+        let rows =
+            loaded.open.txn.get_routed(access.rows(), &keys, LockMode::None, LockWait::No).await?;
+        let mut entries = Vec::new();
+        for mut found in rows.into_iter().flatten() {
+            let row = &key_values(&access, &wanted, &mut found, loaded).await?[..];
+            if index.options.is_inverted {
+                Box::pin(self.change_terms(at, Some((row, &found.key)), None)).await?;
+            }
+            let entry = constraints::entry(&access, context, index, row, &found.key).await?;
+            entries.extend(entry.map(|entry| (entry.key, entry.hash)));
+            context.tick(2).await;
+        }
+        if index.unique {
+            let index_ref = access.index_ref(index.id);
+            let txn = &context.open.txn;
+            txn.get_routed(index_ref, &entries, LockMode::Exclusive, LockWait::No).await?;
+        }
+        entries.into_iter().for_each(|(key, hash)| self.remove_entry(at, key, hash));
         self.finish().await
     }
 

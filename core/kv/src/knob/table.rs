@@ -444,10 +444,12 @@ knobs! {
     apply_statements_max: usize = 400, 1..=8;
     /// The tables that a subscription copies at the same time.
     subscription_copies_max: usize = 4, 1..=4;
-    /// The rows of the first batch of an online build. Their writers wait for its commit.
+    /// The changed rows in the first batch of an online build. Their writers wait for its commit.
     build_first_rows: usize = 8, 1..=4;
     /// The rows of its largest batch.
     build_rows_max: usize = 1_000, 2..=16;
+    /// The validation of a foreign key keeps the keys that it has found, up to this size.
+    validated_keys_bytes: usize = 32 << 20, 100..=2_000;
     /// How often a node looks for tables to analyze.
     analyze_check_every: Duration = 1_000, 200..=5_000;
     /// The stored statistics are read at every so many checks.

@@ -42,6 +42,7 @@ mod buffer;
 mod cached_scan;
 mod catalog;
 pub mod change_log;
+pub mod changed_keys;
 pub mod claim;
 mod command;
 mod coordinator;

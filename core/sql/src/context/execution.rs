@@ -457,11 +457,9 @@ impl ExecContext {
 }
 
 impl ExecContext {
-    /// Counts rows for `shardforge_jobs`.
+    /// Counts rows for the job of this session.
     pub fn note_progress(&self, rows: usize) {
-        if self.facts.objects.has_table_job.get() {
-            let process = self.facts.info.backend_pid.cast_unsigned();
-            self.services.common.change_progress(process, |(_, done)| *done += rows as i64);
-        }
+        let process = self.facts.info.backend_pid.cast_unsigned();
+        self.services.common.change_progress(process, |(_, done)| *done += rows as i64);
     }
 }

@@ -15,7 +15,8 @@ use shardforge_kv::txn::ports::TableDefinitions;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, TxnOptions};
-use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::update::RowChanges;
 
@@ -151,11 +152,17 @@ impl TableDefinitions for CatalogCache {
             if locked.iter().filter_map(|id| before.table_of_rows(*id)).any(may_miss_rows) {
                 return Ok(false);
             }
+            // An online build replaces the storage of its index before any query reads it.
+            let is_unread = |index: &IndexDescriptor| {
+                index.options.build.is_some_and(|build| {
+                    matches!(build.phase, BuildPhase::DeleteOnly | BuildPhase::WriteOnly)
+                })
+            };
             Ok(tables.iter().filter_map(|id| before.table_of_rows(*id)).all(|old| {
                 after.table_of_rows(old.id).is_some_and(|new| {
                     let has_index = |id| new.indexes.iter().any(|new_index| new_index.id == id);
                     old.dropped.len() == new.dropped.len()
-                        && old.indexes.iter().all(|old_index| has_index(old_index.id))
+                        && old.indexes.iter().all(|index| is_unread(index) || has_index(index.id))
                 })
             }))
         })

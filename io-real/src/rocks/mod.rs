@@ -22,6 +22,7 @@ mod conformance;
 mod cursor;
 mod environment;
 mod ingest;
+mod manifest;
 mod memtables;
 mod open_files;
 mod options;

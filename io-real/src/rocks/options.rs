@@ -111,6 +111,11 @@ impl Shared {
         Self { environment, config, cache, database, memtables, open_files }
     }
 
+    /// Returns the keys of the files, if these are encrypted.
+    pub(super) fn keys(&self) -> Option<&DataKeys> {
+        self.config.keys.as_deref()
+    }
+
     pub(super) fn is_encrypted(&self) -> bool {
         self.config.keys.is_some()
     }

@@ -58,6 +58,10 @@ pub(super) fn explain(store: ShardId, error: &Error) -> StorageError {
 
 impl RocksStore {
     pub(super) fn open(shared: &Shared, path: &Path, id: ShardId) -> Result<Self, StorageError> {
+        if super::manifest::is_damaged(path, shared.keys()) {
+            let what = "Corruption: a record of the manifest has a wrong checksum".to_owned();
+            return Err(StorageError::Damaged { store: id, what });
+        }
         let families = Family::ALL.map(|f| {
             let mut options = shared.family(f);
             options.set_disable_auto_compactions(path.join(DAMAGED).exists());

@@ -513,7 +513,7 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
             true if health.is_faster_than(peer) && !lacks_route() => return None,
             // The peer may have a cut link too, and then counts as slow.
             true if peer.connection.cut_links < health.connection.cut_links => "has a cut link",
-            true if saturation::is_better_connected(peer, &health) && !peer.was_slow => {
+            true if health.is_worse_connected_than(peer) && !peer.was_slow => {
                 "is far from a majority"
             }
             _ => return None,

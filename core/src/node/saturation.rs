@@ -11,7 +11,7 @@ use super::shared::Shared;
 use shardforge_base::id::NodeId;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::recovery::health::{Connection, HealthChecker, HealthReport};
+use shardforge_kv::recovery::health::{HealthChecker, HealthReport};
 use shardforge_kv::shard::balance::{NodeLoad, OVERLOAD};
 
 /// What a node has seen of the present overload of the cluster.
@@ -35,12 +35,6 @@ pub(super) fn measure(shared: &Shared) {
     let mut saturation = shared.leaders.saturation.borrow_mut();
     let delay = saturation.update(now, HealthChecker::delay_window(), local, health.peers());
     health.saturated_delay = delay;
-}
-
-/// Whether a peer would be better connected under the load of this node. A saturated node measures its own queue as a distance.
-pub(super) fn is_better_connected(peer: &HealthReport, health: &HealthChecker) -> bool {
-    let quorum_distance = peer.connection.quorum_distance.max(health.saturated_delay);
-    health.connection.is_worse_than(Connection { quorum_distance, ..peer.connection })
 }
 
 fn is_overloaded_leader(load: NodeLoad) -> bool {
@@ -124,15 +118,6 @@ mod tests {
             (5, leader(100), follower()),
         ];
         assert_eq!(delays(phases), [0, 80, 80, 80, 0, 0]);
-    }
-
-    #[test]
-    fn queue_of_a_saturated_leader_is_no_distance() {
-        let mut health = HealthChecker::default();
-        health.connection.quorum_distance = Duration::from_millis(100);
-        assert!(is_better_connected(&HealthReport::default(), &health));
-        health.saturated_delay = Duration::from_millis(80);
-        assert!(!is_better_connected(&HealthReport::default(), &health));
     }
 
     #[test]

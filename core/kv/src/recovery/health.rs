@@ -237,9 +237,8 @@ impl HealthChecker {
         self.stall_delay.record(self.delays[TICKS - 1]);
         self.stalled_ticks += u32::from(self.timed.is_some() && space < SpaceLevel::Full);
         self.peers.retain(|_, (at, _)| now.since(*at) < knob::health_report_ttl() + late);
-        let is_better = |peer: &HealthReport| {
-            !peer.replicas.is_empty() && self.connection.is_worse_than(peer.connection)
-        };
+        let is_better =
+            |peer: &HealthReport| !peer.replicas.is_empty() && self.is_worse_connected_than(peer);
         if self.is_slow() || self.peers().any(|(_, peer)| is_better(peer)) {
             self.penalty_until = now + knob::slow_penalty();
         }
@@ -266,6 +265,12 @@ impl HealthChecker {
     /// Whether this node is much slower than a peer would be under its load.
     pub fn is_slower_than(&self, peer: &HealthReport) -> bool {
         is_much_longer(self.delay(), peer.delay.max(self.saturated_delay))
+    }
+
+    /// Whether a peer would be better connected under the load of this node. A saturated node measures its own queue as a distance.
+    pub fn is_worse_connected_than(&self, peer: &HealthReport) -> bool {
+        let quorum_distance = peer.connection.quorum_distance.max(self.saturated_delay);
+        self.connection.is_worse_than(Connection { quorum_distance, ..peer.connection })
     }
 
     /// Whether a peer with replicas is much faster.
@@ -333,6 +338,21 @@ mod tests {
             }
         }
         assert!(!checker.is_slower_than(&peer));
+    }
+
+    #[test]
+    fn queue_of_a_saturated_leader_is_no_distance() {
+        let is_penalised = |saturated_ms| {
+            let saturated_delay = Duration::from_millis(saturated_ms);
+            let mut checker = HealthChecker { saturated_delay, ..Default::default() };
+            checker.connection.quorum_distance = Duration::from_millis(100);
+            let replicas = [(ShardId(1), ReplicaHealth::default())].into();
+            let peer = HealthReport { replicas, ..Default::default() };
+            checker.reported(Mono::ZERO, NodeId::default(), peer);
+            checker.tick(Mono::ZERO, SpaceLevel::Normal);
+            checker.was_slow(Mono::ZERO)
+        };
+        assert_eq!([0, 80].map(is_penalised), [true, false]);
     }
 
     #[test]

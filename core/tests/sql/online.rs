@@ -148,6 +148,20 @@ fn a_build_ends_on_a_table_that_each_commit_empties() {
 }
 
 #[test]
+fn a_build_begins_again_after_a_truncate_but_not_without_end() {
+    for (truncates, answer) in [(8, "CREATE INDEX"), (24, "ERROR 55000")] {
+        let (mut world, [builder, writer, _]) = start();
+        world.query(&writer, "begin; lock t in row exclusive mode");
+        assert_eq!(complete(&mut world, &builder, "create index concurrently i on t (v)"), "");
+        for _ in 0..truncates {
+            complete(&mut world, &writer, "truncate t; commit; begin; lock t");
+        }
+        complete(&mut world, &writer, "commit");
+        assert!(later(&mut world, &builder).starts_with(answer), "{truncates}");
+    }
+}
+
+#[test]
 fn a_unique_index_is_enforced_from_its_second_phase_on() {
     let (mut world, builder, [first, second, writer]) =
         start_loaded("unique index concurrently i on t (v)");

@@ -38,6 +38,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// How often a unique index is loaded, if writers keep removing duplicates.
 const LOADS_MAX: u32 = 4;
+/// How often a build begins again because another session has replaced the storage of its table, as TRUNCATE does.
+const RESTARTS_MAX: u32 = 16;
 
 /// The work on one index. A step returns its successor, which counts once the step has committed.
 #[derive(Clone, Default)]
@@ -54,6 +56,8 @@ pub struct IndexJob {
     load: Option<IndexLoad>,
     /// How often a unique index has differed from its table.
     mismatches: u32,
+    /// How often the table has got other storage.
+    restarts: u32,
     /// The versions of referring tables whose writers may lock the entries of a replaced index.
     referring: Vec<IndexRef>,
     /// Whether the job ends with the removal of the index.
@@ -190,7 +194,7 @@ impl IndexJob {
     ///
     /// # Errors
     ///
-    /// Those of the transaction and of the entries; 55000 if another session has dropped the index or ended its build.
+    /// Those of the transaction and of the entries; 55000 if other sessions have dropped the index, ended its build, or keep replacing its table.
     pub async fn step(mut self, context: &ExecContext) -> Result<Option<Self>, SqlError> {
         let catalog = context.open.catalog().await?;
         let Some((table, at)) = find(&catalog, self.index) else {
@@ -198,13 +202,7 @@ impl IndexJob {
         };
         let Some(build) = table.indexes[at].options.build else { return Ok(None) };
         self.is_dropping = matches!(build.phase, BuildPhase::Replaced | BuildPhase::Dropping);
-
-        // Start again if the table or the index has other storage, or the build is in another phase.
-        let storage = (table.id, table.indexes[at].id);
-        let is_load_lost = self.load.take_if(|load| load.storage != storage).is_some();
-        if self.state.replace((table.id, build.since)) != self.state || is_load_lost {
-            self.next = Step::Begin;
-        }
+        self.restart_if_changed(&table, at, build)?;
         let access = Rc::new(TableAccess::new(Rc::clone(&table)));
         let longer = (2 * std::mem::take(&mut self.pause)).clamp(PAUSE_MIN, PAUSE_MAX);
 
@@ -268,6 +266,26 @@ impl IndexJob {
             Step::Publish => self.next_phase(context).await.map(|()| Step::Begin)?,
         };
         Ok(Some(self))
+    }
+
+    /// Begins again if the table or the index at a position has other storage, or the build is in another phase.
+    fn restart_if_changed(
+        &mut self,
+        table: &TableDescriptor,
+        at: usize,
+        build: IndexBuild,
+    ) -> Result<(), SqlError> {
+        let storage = (table.id, table.indexes[at].id);
+        let is_load_lost = self.load.take_if(|load| load.storage != storage).is_some();
+        let earlier = self.state.replace((table.id, build.since));
+        if earlier != self.state || is_load_lost {
+            self.next = Step::Begin;
+        }
+        self.restarts += u32::from(earlier.is_some_and(|(id, _)| id != table.id));
+        match self.restarts <= RESTARTS_MAX {
+            true => Ok(()),
+            false => Err(stopped("other sessions keep emptying or rewriting its table")),
+        }
     }
 
     /// Refuses the writers that the wait has missed.

@@ -149,6 +149,16 @@ const steps = {
     await post(`transactions/${transaction_id}/rollback`);
   },
 
+  async "a long operation shows its rows"() {
+    const statement = "create table slow as select g, pg_sleep(g / 5000 * 60)::text from generate_series(1, 5000) g";
+    const ended = sql(statement).then(() => "created", (error) => error.message);
+    const pid = await running(statement);
+    await visit("sessions");
+    await page.getByText(/fill: [1-4],\d{3} rows/).waitFor();
+    await press(`Cancel the statement of ${pid}`);
+    assert.match(await ended, /57014/);
+  },
+
   async "statements have plans and slow executions, and those of the console are hidden"() {
     await sql("select pg_sleep(0.3), name from fruit where id = 1");
     await visit("statements");

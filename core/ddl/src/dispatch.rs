@@ -26,6 +26,7 @@ use shardforge_parser::ast::{
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 
@@ -277,6 +278,7 @@ async fn vacuum(
     if tag == "VACUUM" {
         // It removes the earlier states of all tables.
         if context.authority(&*context.open.catalog().await?).is_superuser() {
+            let _report = context.report_progress(LongOperation::Vacuum, 0);
             context.open.txn.vacuum().await?;
         }
     }

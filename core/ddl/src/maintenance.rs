@@ -22,6 +22,7 @@ use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_sql::context::activity::SessionView;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::context::routines::Maintenance;
 use shardforge_sql::context::telemetry::DatabaseCounters;
 use shardforge_sql::store::large_object::LARGE_OBJECT_TABLES;
@@ -198,6 +199,7 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
             compare_indexes(
                 partition,
                 |index| index.options.build.is_none(),
+                LongOperation::Check,
                 &context.as_owner(&catalog, partition.owner),
             )
             .await?,
@@ -206,10 +208,11 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
     Ok(problems)
 }
 
-/// Returns a message for each chosen index whose entries differ from those of the table's rows.
+/// Returns a message for each chosen index whose entries differ from those of the table's rows. The views show it as `operation`.
 pub(crate) async fn compare_indexes(
     table: &Rc<TableDescriptor>,
     is_chosen: impl Fn(&IndexDescriptor) -> bool,
+    operation: LongOperation,
     context: &ExecContext,
 ) -> Result<Vec<String>, SqlError> {
     let access = TableAccess::new(Rc::clone(table));
@@ -221,7 +224,8 @@ pub(crate) async fn compare_indexes(
         .collect();
 
     // Compute the entries that each index should have from the rows.
-    let mut rows = Rows::new(&access);
+    let report = context.report_progress(operation, table.oid);
+    let mut rows = Rows::new(&access, &report);
     while let Some(batch) = rows.next(context).await? {
         for found in batch {
             let row = access.decode(&found.row)?;

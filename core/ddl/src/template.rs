@@ -19,6 +19,7 @@ use shardforge_planner::catalog::renumber::{Renumbering, contains_oids};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::store::large_object::{
     LARGE_OBJECT_TABLES, LargeObject, LargeObjectId, LargeObjectScan, OBJECTS, PAGE_BYTES,
@@ -223,7 +224,8 @@ async fn copy_rows(
     let [source, target] = tables.map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     let columns = target.descriptor.columns.iter().enumerate();
     let with_oids = Vec::from_iter(columns.filter(|(_, column)| contains_oids(&column.ty)));
-    let mut rows = Rows::new(&source);
+    let report = context.report_progress(LongOperation::Rewrite, source.descriptor.oid);
+    let mut rows = Rows::new(&source, &report);
     let mut writer = TableWriter::new(context, Rc::clone(&target));
     let held = context.memory_bytes();
     while let Some(batch) = rows.next(context).await? {

@@ -10,8 +10,6 @@ use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::authorize::Reach;
-use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_sql::context::activity::SessionView;
 use shardforge_sql::context::blocking::blockers;
@@ -97,7 +95,7 @@ pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
 }
 
 /// Whether the role may see the connection and the statement of a session.
-fn shows_details(source: &Source<'_>, session: &SessionView) -> bool {
+pub(crate) fn shows_details(source: &Source<'_>, session: &SessionView) -> bool {
     let authority = source.context.authority(&source.catalog);
     [session.role, READ_ALL_STATS].iter().any(|role| authority.reaches(*role, Reach::Privileges))
 }
@@ -205,86 +203,4 @@ fn of_transaction(line: RowBuilder, holder: Option<&SessionView>) -> RowBuilder 
     let number = holder.and_then(|session| session.open.as_ref()).map(|open| open.number as u32);
     line.text("locktype", "transactionid")
         .set("transactionid", number.map_or(Datum::Null, Datum::Oid))
-}
-
-/// Returns the running builds of the current database. Only the node of a build has the number of its rows.
-pub(crate) fn index_builds(source: &Source<'_>) -> impl Iterator<Item = Row> {
-    let context = source.context;
-    source.catalog.present().tables(source.database).flat_map(move |table| {
-        let builds =
-            table.indexes.iter().filter_map(|index| Some((index.oid, index.options.build?)));
-        builds.filter_map(move |(index, build)| {
-            let done = rows_done(source, build.session.0, index);
-            let phase = match build.phase {
-                _ if build.attempts.is_abandoned => return None,
-                BuildPhase::DeleteOnly if Some(0) < done => "building index",
-                BuildPhase::DeleteOnly => "waiting for writers before build",
-                BuildPhase::WriteOnly => "index validation: scanning table",
-                BuildPhase::Replaced => "waiting for readers before marking dead",
-                BuildPhase::Dropping => "waiting for readers before dropping",
-                BuildPhase::Failed => return None,
-            };
-            let line = RowBuilder::nulls(source.view)
-                .int4("pid", build.session.0 as i32)
-                .oid("datid", source.database)
-                .text("datname", &context.facts.database.name)
-                .oid("relid", table.oid)
-                .oid("index_relid", index)
-                .text("phase", phase)
-                .text(
-                    "command",
-                    if build.replaces.is_some() {
-                        "REINDEX CONCURRENTLY"
-                    } else {
-                        "CREATE INDEX CONCURRENTLY"
-                    },
-                );
-            Some(with_progress(line, source, table, build.session.0, index).done())
-        })
-    })
-}
-
-/// Returns the running validations and refreshes of the current database.
-pub(crate) fn table_jobs(source: &Source<'_>) -> impl Iterator<Item = Row> {
-    source.catalog.present().tables(source.database).flat_map(move |table| {
-        let jobs = table.open_jobs().filter(|(job, _)| !job.attempts.is_abandoned);
-        jobs.map(move |(job, constraint)| {
-            let line = RowBuilder::nulls(source.view)
-                .int4("pid", job.session.0 as i32)
-                .oid("relid", table.oid)
-                .text(
-                    "command",
-                    constraint.map_or("REFRESH MATERIALIZED VIEW", |_| "VALIDATE CONSTRAINT"),
-                )
-                .text("name", constraint.unwrap_or(&table.name));
-            with_progress(line, source, table, job.session.0, job.object).done()
-        })
-    })
-}
-
-/// Returns the rows that a session has done for an object, if it runs on this node.
-fn rows_done(source: &Source<'_>, process: u32, object: u32) -> Option<i64> {
-    let sessions = source.context.services.common.sessions.lock();
-    let (running, done) = sessions.by_process.get(&process)?.progress;
-    Some(if running == object { done } else { 0 })
-}
-
-/// Adds the rows that a session of this node has done for an object, if the role may see them.
-fn with_progress(
-    line: RowBuilder,
-    source: &Source<'_>,
-    table: &TableDescriptor,
-    process: u32,
-    object: u32,
-) -> RowBuilder {
-    let services = &source.context.services;
-    let authority = source.context.authority(&source.catalog);
-    let may_count = [table.owner, READ_ALL_STATS]
-        .into_iter()
-        .any(|role| authority.reaches(role, Reach::Privileges));
-    let Some(done) = rows_done(source, process, object).filter(|_| may_count) else { return line };
-    line.int8("tuples_done", done).int8(
-        "tuples_total",
-        services.common.statistics.current(table.oid).map_or(0, |known| known.rows as i64),
-    )
 }

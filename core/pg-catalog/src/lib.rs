@@ -31,6 +31,7 @@ mod partitions;
 mod paths;
 mod pretty;
 mod privileges;
+mod progress;
 mod properties;
 mod publications;
 mod references;

@@ -10,9 +10,9 @@ use crate::rows::{LazyRows, Source};
 use crate::subscriptions::Aspect;
 use crate::{
     activity, cluster, comments, counters, defined, depend, fixed, information, lineage,
-    linguistic, operator_classes, operators, partitions, publications, references, relations,
-    routines, security, session, statistics, subscriptions, telemetry, topology, tuning, types,
-    vectors, views,
+    linguistic, operator_classes, operators, partitions, progress, publications, references,
+    relations, routines, security, session, statistics, subscriptions, telemetry, topology, tuning,
+    types, vectors, views,
 };
 use shardforge_base::error::SqlError;
 use shardforge_base::routing::IndexRef;
@@ -197,12 +197,12 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("pg_stat_database", lazy!(telemetry::databases)),
     ("pg_stat_database_conflicts", Query),
     ("pg_stat_gssapi", Query),
-    ("pg_stat_progress_analyze", Missing("the progress of this command is not recorded")),
+    ("pg_stat_progress_analyze", Awaited(|source| progress::analyses(source).map(Ok).boxed_local())),
     ("pg_stat_progress_basebackup", Empty("the server sends no base backups")),
     ("pg_stat_progress_cluster", Empty("no table is rewritten by CLUSTER or VACUUM FULL")),
-    ("pg_stat_progress_copy", Missing("the progress of this command is not recorded")),
-    ("pg_stat_progress_create_index", lazy!(activity::index_builds)),
-    ("pg_stat_progress_vacuum", Missing("the progress of this command is not recorded")),
+    ("pg_stat_progress_copy", Awaited(|source| progress::copies(source).map(Ok).boxed_local())),
+    ("pg_stat_progress_create_index", Awaited(|source| progress::index_builds(source).map(Ok).boxed_local())),
+    ("pg_stat_progress_vacuum", Awaited(|source| progress::vacuums(source).map(Ok).boxed_local())),
     ("pg_stat_recovery_prefetch", lazy!(counters::absent_process)),
     ("pg_stat_replication", Awaited(|source| publications::slots(source).boxed_local())),
     ("pg_stat_replication_slots", Missing("the transactions of a slot are not counted")),
@@ -256,9 +256,10 @@ static SOURCES: &[(&str, RowSource)] = &[
     ("pg_user_mappings", Empty(NO_FOREIGN_DATA)),
     ("pg_views", lazy!(relations::views)),
     ("shardforge_alarms", lazy!(topology::alarms)),
-    ("shardforge_jobs", lazy!(activity::table_jobs)),
+    ("shardforge_jobs", Awaited(|source| progress::table_jobs(source).map(Ok).boxed_local())),
     ("shardforge_lineage", Awaited(|source| lineage::rows(source).map(Ok).boxed_local())),
     ("shardforge_nodes", lazy!(topology::nodes)),
+    ("shardforge_progress", Awaited(|source| progress::operations(source).map(Ok).boxed_local())),
     ("shardforge_ready_nodes", lazy!(topology::ready_nodes)),
     ("shardforge_replicas", lazy!(topology::replicas)),
     ("shardforge_shards", lazy!(topology::shards)),

@@ -16,7 +16,7 @@ use shardforge_value::codec::text::fit_string;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
-const PAGE_BYTES: f64 = 8_192.0;
+pub(crate) const PAGE_BYTES: f64 = 8_192.0;
 /// The usual size of a key with its timestamp, in bytes.
 const ENTRY_BYTES: f64 = 28.0;
 

@@ -27,6 +27,7 @@ use shardforge_planner::bind::{Names, Relation, view_as_table};
 use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::context::wire::Formats;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
@@ -68,12 +69,12 @@ impl Session {
                 let names = ordinals.iter().map(|at| table.columns[*at].name.as_str());
                 let statement = select_columns(name, table.partitioning.is_none(), names);
                 let plan = self.plan_once(&statement, None, &[], open).await?;
-                self.copy_out(copy, &plan, &context).await?
+                self.copy_out(copy, &plan, table.oid, &context).await?
             }
             (CopySource::Query(query), false) => {
                 let statement = Statement::Query(query.clone());
                 let plan = self.plan_once(&statement, None, &[], open).await?;
-                self.copy_out(copy, &plan, &context).await?
+                self.copy_out(copy, &plan, 0, &context).await?
             }
         };
         self.conclude(&context)?;
@@ -178,10 +179,12 @@ impl Session {
         }
     }
 
+    /// Sends the rows of a plan, and returns their number. `table` is the OID of the copied table, or 0 for a query.
     async fn copy_out(
         &mut self,
         copy: &Copy,
         plan: &Rc<Planned>,
+        table: u32,
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
         let Some(fields) = &plan.fields else {
@@ -211,26 +214,30 @@ impl Session {
         };
 
         // Send the rows in batches. Wait for a slow client, and pause when the time slice is spent.
+        let report = context.report_progress(LongOperation::CopyTo, table);
         let mut cursor = Cursor::start(plan, context).await?;
-        let mut count = 0u64;
         while let Fetched::Rows(rows) = self.with_notices(pin!(cursor.next(u64::MAX))).await? {
             self.add_notices();
-            count += rows.len() as u64;
             let mut lines = Vec::with_capacity(rows.len());
+            let mut bytes = 0;
             for row in &rows {
-                lines.push(headed(out.row(row, context)?));
+                let line = headed(out.row(row, context)?);
+                bytes += line.len() as u64;
+                lines.push(line);
                 if work::is_slice_spent() {
                     self.replies.copy_data(std::mem::take(&mut lines));
                     self.replies.flow().await;
                     context.pause_if_spent().await;
                 }
             }
+            report.add_rows(rows.len());
+            report.change(|progress| progress.bytes += bytes);
             self.replies.copy_data(lines);
             self.replies.flow().await;
         }
         self.replies.copy_data(out.trailer().map(headed).into_iter().collect());
         self.replies.push(ClientReply::CopyDone);
-        Ok(count)
+        Ok(report.rows())
     }
 }
 

@@ -28,6 +28,7 @@ use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::modes::Modes;
+use shardforge_sql::context::progress::{LongOperation, ProgressReport};
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
 
@@ -130,10 +131,6 @@ impl Session {
         }
 
         // Run the statement.
-        let progress = (recorded.map_or(0, |(_, job)| job.object), 0);
-        self.services
-            .common
-            .change_progress(self.process, |session_progress| *session_progress = progress);
         self.objects.has_table_job.set(true);
         let result = self.run_retried(request).await;
         self.objects.has_table_job.set(false);
@@ -161,16 +158,15 @@ impl Session {
 
     async fn run_index_job(&mut self, mut job: IndexJob) -> Result<(), SqlError> {
         let id = JobId::of_index(job.index);
+        let activity = Some(Rc::clone(&self.activity));
+        let report = ProgressReport::begin(activity, LongOperation::OnlineIndex(job.index), 0);
         let mut is_counted = false;
         loop {
             if self.is_job && job.is_filling() && !is_counted {
                 id.begin_attempt(&self.services).await?;
                 is_counted = true;
             }
-            let progress = (job.index, job.rows);
-            self.services
-                .common
-                .change_progress(self.process, |session_progress| *session_progress = progress);
+            report.change(|progress| progress.rows = job.rows);
             let began = self.services.clock.now().mono + job.pause;
             let begun = self.services.source.begun();
             let step =

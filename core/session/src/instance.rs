@@ -196,16 +196,9 @@ impl Instance {
         let process = self.next_process(list);
         let secret = (self.services.random() >> 32) as u32;
         let cell = self.services.source.cells.me();
-        let progress = (0, 0);
         list.by_process.insert(
             process,
-            ListedSession {
-                cell,
-                role,
-                database: database.to_owned(),
-                progress,
-                queue_usage: None,
-            },
+            ListedSession { cell, role, database: database.to_owned(), queue_usage: None },
         );
         self.connected.borrow_mut().insert(process, handle.clone());
         let client = ClientInfo {

@@ -33,6 +33,7 @@ mod packets;
 mod padding;
 mod panics;
 mod plan_choice;
+mod progress;
 mod protocol;
 mod quotas;
 mod referenced_changes;

@@ -1,7 +1,7 @@
 // The sessions of all nodes, the ones that they wait for, and buttons to stop them.
 
 import { select } from "../api.js";
-import { duration, some } from "../format.js";
+import { count, duration, some } from "../format.js";
 import { Sql } from "../sql.js";
 import { Badge, Card, Check, Failure, html, Page, PAGE_ROWS, Pager, Search, Table, useListing, useRequest, useState } from "../ui.js";
 
@@ -10,10 +10,10 @@ const DATABASES_MAX = 4;
 
 const SESSIONS = `
   SELECT pid, usename, datname, application_name, client_addr AS client, state, left(query, 400) AS query,
-    coalesce(wait_event_type = 'Lock', false) AS waits, count(*) OVER () AS total,
+    coalesce(wait_event_type = 'Lock', false) AS waits, count(*) OVER () AS total, operation, tuples_done, tuples_total,
     1000 * extract(epoch FROM clock_timestamp() - state_change)::float8 AS state_ms,
     1000 * extract(epoch FROM clock_timestamp() - xact_start)::float8 AS transaction_ms
-  FROM pg_stat_activity
+  FROM pg_stat_activity LEFT JOIN (SELECT pid, operation, tuples_done, tuples_total FROM shardforge_progress) progress USING (pid)
   WHERE pid <> pg_backend_pid() AND ($1 OR state IS DISTINCT FROM 'idle')
     AND 0 < strpos(lower(concat_ws(' ', pid, usename, datname, application_name, query)), lower($2))
   ORDER BY xact_start NULLS LAST, pid LIMIT ${PAGE_ROWS} OFFSET $3`;
@@ -58,6 +58,13 @@ function State({ session: { state, waits, pid, blockers }, all }) {
     ${0 < blocked.length && html`<small class="alert">${isCertain ? "blocks" : "probably blocks"} ${some(blocked.map((it) => it.pid), 2)}</small>`}`;
 }
 
+/** The rows that a long operation has done. Their total is an estimate, and some operations have none. */
+function Progress({ session: { operation, tuples_done, tuples_total } }) {
+  if (!operation) return null;
+  const total = tuples_total == null ? "" : ` of about ${count(tuples_total)}`;
+  return html`<small>${operation}: ${count(tuples_done)}${total} rows</small>`;
+}
+
 export function Sessions() {
   const [[showsIdle, setShowsIdle], [outcome, setOutcome], listing] = [useState(true), useState({}), useListing()];
   const parameters = [showsIdle, listing.filter, listing.offset];
@@ -86,7 +93,7 @@ export function Sessions() {
           <${Table} label="Sessions" rows=${request.data} keyOf=${(row) => row.pid} empty="No other session matches." columns=${[
             ["Session", (row) => html`${row.pid}<small>${row.application_name || row.client}</small>`],
             ["Role", (row) => html`${row.usename}<small>${row.datname}</small>`],
-            ["State", (row) => html`<${State} session=${row} all=${request.data} />`],
+            ["State", (row) => html`<${State} session=${row} all=${request.data} /><${Progress} session=${row} />`],
             ["Last statement", (row) => html`<${Sql} text=${row.query ?? ""} short />`, "wide"],
             ["In state", (row) => elapsed(row.state_ms), "number"],
             ["Transaction", (row) => elapsed(row.transaction_ms), "number"],

@@ -1,6 +1,6 @@
 //! Jobs and subscriptions whose node crashes each time that it runs their code.
 
-use shardforge_core::base::id::NodeId;
+use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_io_sim::{Fault, World};
 
 use crate::elastic::{SECOND, start};
@@ -105,4 +105,34 @@ fn the_loss_of_a_majority_uses_no_attempt() {
     world.run_for(30 * SECOND);
     let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass";
     assert_eq!(Puppet::at(world, 1).ask(world, is_valid), "t");
+}
+
+#[test]
+fn each_node_shows_the_rows_that_a_build_has_read() {
+    for option in ["", "CONCURRENTLY"] {
+        let world = &mut start(3, |cluster| cluster.config.initial_shard_count = 4);
+        let builder = Puppet::at(world, 2);
+        builder.run(world, SCHEMA);
+        builder.run(world, "INSERT INTO t SELECT generate_series(1, 10)");
+        builder.send(world, &format!("CREATE INDEX {option} i ON t (fatal(v))"));
+        world.run_for(3 * SECOND);
+        let rows =
+            "SELECT tuples_done FROM pg_stat_progress_create_index WHERE relid = 't'::regclass";
+        for machine in 1..=3 {
+            assert_eq!(Puppet::at(world, machine).ask(world, rows), "10", "{option} at {machine}");
+        }
+    }
+}
+
+#[test]
+fn analyze_shows_the_blocks_that_it_has_read() {
+    let world = &mut start(3, |cluster| cluster.config.initial_shard_count = 1);
+    let leader = world.leader_of(ShardId(1));
+    let machine = if leader == Some(NodeId::machine(1)) { 2 } else { 1 };
+    let [worker, observer] = [(); 2].map(|()| Puppet::at(world, machine));
+    worker.run(world, "CREATE TABLE t AS SELECT generate_series(1, 20000) AS v; ANALYZE t");
+    worker.send(world, "DO $$ BEGIN FOR i IN 1..20 LOOP ANALYZE t; END LOOP; END $$");
+    let is_halfway = "SELECT count(*) FROM pg_stat_progress_analyze
+        WHERE phase = 'acquiring sample rows' AND sample_blks_scanned BETWEEN 1 AND sample_blks_total - 1";
+    assert!((0..20).any(|_| observer.ask(world, is_halfway) == "1"));
 }

@@ -31,6 +31,7 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::store::table_access::TableAccess;
 
 /// The first and the longest pause before the job looks again at what it waits for.
@@ -47,7 +48,7 @@ pub struct IndexJob {
     /// The OID of the index.
     pub index: u32,
     /// The number of rows that it has handled.
-    pub rows: i64,
+    pub rows: u64,
     /// The time to wait before the step.
     pub pause: Duration,
     /// The storage of the table and the start of the phase, to which `next` belongs.
@@ -312,7 +313,7 @@ impl IndexJob {
             table.indexes[at].id = load.storage.1;
             table.indexes[at].options.build =
                 Some(IndexBuild { phase, since: table.version, ..build });
-            (self.rows, self.load) = (load.rows as i64, Some(load));
+            (self.rows, self.load) = (load.rows, Some(load));
             Ok(true)
         })
         .await
@@ -337,7 +338,7 @@ impl IndexJob {
         match load.catch_up(&mut rest, access, at, context).await {
             Ok(Some(rows)) => {
                 shardforge_kv::mark!(IndexBatchFilled);
-                self.rows += rows as i64;
+                self.rows += rows as u64;
             }
             Ok(None) if index.unique && index.options.takes_entries() => return Ok(Step::Compare),
             Ok(None) => return Ok(Step::Publish),
@@ -355,11 +356,15 @@ impl IndexJob {
         table: &Rc<TableDescriptor>,
         context: &ExecContext,
     ) -> Result<bool, SqlError> {
-        let Some(difference) =
-            maintenance::compare_indexes(table, |index| index.oid == self.index, context)
-                .await?
-                .pop()
-        else {
+        let operation = LongOperation::OnlineIndex(self.index);
+        let Some(difference) = maintenance::compare_indexes(
+            table,
+            |index| index.oid == self.index,
+            operation,
+            context,
+        )
+        .await?
+        .pop() else {
             return Ok(true);
         };
         (self.mismatches, self.rows) = (self.mismatches + 1, 0);

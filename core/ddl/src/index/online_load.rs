@@ -24,7 +24,7 @@ use shardforge_sql::store::table_access::TableAccess;
 #[derive(Clone)]
 pub(super) struct IndexLoad {
     pub(super) storage: (TableId, IndexId),
-    pub(super) rows: usize,
+    pub(super) rows: u64,
     /// It keeps the loaded rows and all later versions from being removed.
     snapshot: Rc<OpenTransaction>,
 }

@@ -26,6 +26,7 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::statistics::{TableStatistics, expression_id};
 use shardforge_planner::catalog::system_table::{Descriptor, SystemTable};
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::{LongOperation, ProgressReport};
 use shardforge_sql::context::services::Services;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;
@@ -44,6 +45,7 @@ async fn collect(
     txn: &Transaction,
     catalog: &Catalog,
     table: &Rc<TableDescriptor>,
+    report: &ProgressReport,
 ) -> Result<TableStatistics, SqlError> {
     // Sample the rows. A worker processes one block while the next one is read.
     let access = TableAccess::new(Rc::clone(table));
@@ -54,6 +56,7 @@ async fn collect(
             txn.read_block(access.rows(), span.clone(), VECTOR_ROWS, CommandNumber::NEWEST).await?;
         span.start = block.end.clone();
         let mut sample = sampling.await?;
+        report.change(|progress| progress.rows = sample.all_rows());
         sampling = services.compute(move || {
             block.rows().map_err(corrupted)?.into_iter().for_each(|row| sample.add(row));
             Ok(sample)
@@ -62,6 +65,8 @@ async fn collect(
 
     // Compute the statistics of each column and of each indexed expression from the sample.
     let shared = Arc::new((sampling.await?, access.decoder));
+    report.change(|progress| progress.rows = shared.0.all_rows());
+    report.change(|progress| progress.operation = LongOperation::ComputeStatistics);
     let mut statistics = shared.0.totals(table.oid, &shared.1);
     for (ordinal, column) in table.columns.iter().cloned().enumerate() {
         let shared = Arc::clone(&shared);
@@ -288,7 +293,8 @@ async fn read_table(oid: u32, context: &ExecContext) -> Result<Option<TableStati
     let table = lock::used_oid(context, oid, TableLockMode::AccessShare).await?;
     let Some(table) = table.filter(|table| table.routing().is_none()) else { return Ok(None) };
     let catalog = context.open.catalog().await?;
-    collect(&context.services, &context.open.txn, &catalog, &table).await.map(Some)
+    let report = context.report_progress(LongOperation::Sample, oid);
+    collect(&context.services, &context.open.txn, &catalog, &table, &report).await.map(Some)
 }
 
 /// Writes statistics that a statement has computed, and lets this node use them.
@@ -319,7 +325,8 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
         return Ok(());
     };
     let before = services.common.statistics.analyzed(oid);
-    let statistics = collect(services, &txn, &catalog, &table).await?;
+    let report = ProgressReport::begin(None, LongOperation::Sample, oid);
+    let statistics = collect(services, &txn, &catalog, &table, &report).await?;
     // A statement may have analyzed newer rows meanwhile.
     if before == services.common.statistics.analyzed(oid) {
         save_statistics(&statistics, &txn).await?;

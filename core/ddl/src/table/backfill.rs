@@ -20,8 +20,10 @@ use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
 use shardforge_parser::ast::IsolationLevel;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::modes::Modes;
+use shardforge_sql::context::progress::{LongOperation, ProgressReport};
 use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::{Datum, Row};
@@ -45,6 +47,22 @@ impl Filling {
     pub(crate) fn reads_rows(&self) -> bool {
         !(self.not_null.is_empty() && self.checks.is_empty() && self.indexes.is_empty())
     }
+
+    /// Returns what the views of progress show for it.
+    fn operation(&self, old: &TableDescriptor, new: &TableDescriptor) -> LongOperation {
+        if old.id != new.id {
+            return LongOperation::Rewrite;
+        }
+        let Some(first) = self.indexes.first() else { return LongOperation::Validate };
+        let oid = new.indexes[*first].oid;
+        match old.indexes.iter().find(|index| index.oid == oid).map(|index| index.options.build) {
+            None => LongOperation::CreateIndex,
+            Some(Some(build)) if build.phase != BuildPhase::Failed => {
+                LongOperation::OnlineIndex(oid)
+            }
+            Some(_) => LongOperation::Reindex(oid),
+        }
+    }
 }
 
 /// Reads all rows with the old descriptor. Writes them to the storage of the new descriptor if that has another id,
@@ -65,7 +83,7 @@ pub(crate) async fn table_from(
     old: &Rc<TableDescriptor>,
     new: &TableDescriptor,
     filling: &Filling,
-) -> Result<usize, SqlError> {
+) -> Result<u64, SqlError> {
     let owner = Box::new(context.as_owner(&*context.open.catalog().await?, old.owner));
     owner.nesting.allows_writes.set(context.nesting.allows_writes.get());
     fill_rows(source, &owner, old, new, filling).await
@@ -96,7 +114,7 @@ async fn fill_rows(
     old: &Rc<TableDescriptor>,
     new: &TableDescriptor,
     filling: &Filling,
-) -> Result<usize, SqlError> {
+) -> Result<u64, SqlError> {
     let rewrites = old.id != new.id;
     let source = TableAccess::new(Rc::clone(old));
     let target = Rc::new(TableAccess::new(Rc::new(new.clone())));
@@ -114,7 +132,8 @@ async fn fill_rows(
     let mut is_plain = filling.values.is_none()
         && filling.checks.is_empty()
         && filled_indexes(old, new, filling).all(|at| BatchEncoder::supports(&new.indexes[at]));
-    let mut rows = Rows::new(&source);
+    let report = context.report_progress(filling.operation(old, new), old.oid);
+    let mut rows = Rows::new(&source, &report);
 
     // Convert and verify each row. Write it to the new storage, or write only its entries in the new indexes.
     while let Some(batch) = rows.next(reader).await? {
@@ -154,7 +173,7 @@ async fn fill_rows(
                 .map_err(|error| could_not_create(error, new))?;
         }
     }
-    Ok(rows.count)
+    Ok(report.rows())
 }
 
 /// Returns the positions of the indexes that get entries.
@@ -244,17 +263,17 @@ pub struct Rows<'a> {
     left: Option<shardforge_base::key::Span>,
     /// Rows whose large values are not restored yet.
     waiting: Vec<Found>,
-    /// The number of rows that were read.
-    count: usize,
+    /// It counts the rows that were read. The entries of an index have none.
+    report: Option<&'a ProgressReport>,
 }
 
 impl<'a> Rows<'a> {
-    pub fn new(access: &'a TableAccess) -> Self {
-        Self::of_index(access, IndexId(0))
+    pub fn new(access: &'a TableAccess, report: &'a ProgressReport) -> Self {
+        Self { report: Some(report), ..Self::of_index(access, IndexId(0)) }
     }
 
     pub fn of_index(access: &'a TableAccess, index: IndexId) -> Self {
-        Self { access, index, waiting: Vec::new(), count: 0, left: Some(access.span(index)) }
+        Self { access, index, waiting: Vec::new(), report: None, left: Some(access.span(index)) }
     }
 
     /// Returns the next rows, or `None` at the end.
@@ -278,9 +297,10 @@ impl<'a> Rows<'a> {
         Ok(Some(self.waiting.drain(..count).collect()))
     }
 
-    fn note_read(&mut self, rows: usize, context: &ExecContext) {
-        self.count += rows;
-        context.note_progress(rows);
+    fn note_read(&self, rows: usize) {
+        if let Some(report) = self.report {
+            report.add_rows(rows);
+        }
     }
 
     async fn read(&mut self, span: Span, context: &ExecContext) -> Result<Vec<Found>, SqlError> {
@@ -293,7 +313,7 @@ impl<'a> Rows<'a> {
         };
         let batch = context.open.txn.scan(request).await?;
         self.left = batch.resume;
-        self.note_read(batch.rows.len(), context);
+        self.note_read(batch.rows.len());
         context.tick(batch.rows.len()).await;
         Ok(batch.rows)
     }
@@ -363,7 +383,7 @@ async fn fill_by_workers(
             rows.left = Some(Span { start, ..span });
             return Ok(());
         };
-        rows.note_read(count, context);
+        rows.note_read(count);
         writer.put_encoded(encoded).await?;
     }
 }

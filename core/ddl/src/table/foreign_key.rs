@@ -31,6 +31,7 @@ use shardforge_planner::catalog::foreign_key::{
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::context::references::encoded;
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::store::rows::Locked;
@@ -423,6 +424,7 @@ pub(crate) async fn validate(
     let ordinal = |id: &u16| table.columns.iter().position(|column| column.id == *id);
     let ordinals = key.columns.iter().filter_map(ordinal).collect();
     let mut columns = TableColumns::new(Rc::new(TableAccess::new(Rc::clone(table))), ordinals);
+    let report = context.report_progress(LongOperation::Validate, table.oid);
 
     // Many rows refer to the same one. So only the first use of some values is checked.
     let mut checked = KeyedSet::default();
@@ -438,7 +440,7 @@ pub(crate) async fn validate(
                     unchecked.push(values);
                 }
             }
-            context.note_progress(batch.len);
+            report.add_rows(batch.len);
             context.tick(batch.len / 4).await;
         }
         if let Some(missing) = find_missing(&link, &unchecked, false, context).await? {

@@ -23,6 +23,7 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::store::rows::Locked;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
@@ -176,7 +177,8 @@ async fn check_rows(
         });
         let wanted = Vec::from_iter(BTreeSet::from_iter(keys));
         let access = access_in(&catalog, part);
-        let mut rows = Rows::new(&access);
+        let report = context.report_progress(LongOperation::Validate, part.oid);
+        let mut rows = Rows::new(&access, &report);
         while let Some(batch) = rows.next(context).await? {
             for found in batch {
                 context.tick(1).await;

@@ -55,6 +55,11 @@ impl RowSample {
         }
     }
 
+    /// Returns the number of rows that were added.
+    pub(crate) fn all_rows(&self) -> u64 {
+        self.all_rows
+    }
+
     /// Returns the statistics without those of the columns.
     pub(crate) fn totals(&self, table: u32, decoder: &RowDecoder) -> TableStatistics {
         let large: usize = self

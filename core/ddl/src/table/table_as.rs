@@ -19,6 +19,7 @@ use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::TableLineage;
 use shardforge_planner::plan::Field;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::protocol::NoticeSeverity;
 use shardforge_sql::store::rows;
 use shardforge_sql::store::table_access::TableAccess;
@@ -73,19 +74,18 @@ pub(crate) async fn fill(
     let access = Rc::new(TableAccess::new(Rc::clone(table)));
     // A routine of the query must not change the definition of the table that is being filled.
     context.nesting.tables.borrow_mut().push(table.id);
+    let report = context.report_progress(LongOperation::Fill, table.oid);
     let mut cursor = Cursor::start(planned, context).await?;
     let mut writer = TableWriter::new(context, access);
-    let mut count = 0u64;
     while let Fetched::Rows(rows) = cursor.next(u64::MAX).await? {
         for row in &rows {
             writer.insert(row).await?;
         }
-        count += rows.len() as u64;
-        context.note_progress(rows.len());
+        report.add_rows(rows.len());
     }
     writer.finish().await?;
     context.nesting.tables.borrow_mut().retain(|id| *id != table.id);
-    Ok(count)
+    Ok(report.rows())
 }
 
 /// Plans the query, and registers its tables so that schema changes wait for this transaction.

@@ -18,6 +18,7 @@ use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor}
 use shardforge_planner::catalog::objects::{DomainDefinition, TypeDescriptor, TypeShape};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::LongOperation;
 use shardforge_sql::store::rows::{self, Locked};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::expr::Expr;
@@ -240,7 +241,8 @@ async fn verify(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let access = TableAccess::new(Rc::clone(table));
-    let mut rows = backfill::Rows::new(&access);
+    let report = context.report_progress(LongOperation::Validate, table.oid);
+    let mut rows = backfill::Rows::new(&access, &report);
     let column = &table.columns[at].name;
     while let Some(batch) = rows.next(context).await? {
         for found in batch {

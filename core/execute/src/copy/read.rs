@@ -25,6 +25,7 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_sql::context::command::RunningCommand;
 use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::progress::{LongOperation, ProgressReport};
 use shardforge_sql::context::wire::moment_micros;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::codec::encoding::Encoding;
@@ -58,7 +59,8 @@ pub struct CopyIn<'a> {
     binary: Option<RowReader>,
     writer: TableWriter<'a>,
     skip_header: bool,
-    rows: u64,
+    /// It counts the inserted rows.
+    report: ProgressReport,
     /// Set if workers can convert the records.
     parallel: Option<ParallelRecords>,
     _command: RunningCommand,
@@ -119,6 +121,7 @@ impl<'a> CopyIn<'a> {
         // Workers can parse and encode the records only if no default or condition must be evaluated.
         let parallel = (writer.accepts_encoded() && defaults.is_empty() && filter.is_none())
             .then(|| ParallelRecords::new(&table, &columns, &options, context));
+        let report = context.report_progress(LongOperation::CopyFrom, table.oid);
         Ok(Self {
             context,
             table,
@@ -133,7 +136,7 @@ impl<'a> CopyIn<'a> {
             binary,
             writer,
             skip_header,
-            rows: 0,
+            report,
             parallel,
             _command: command,
         })
@@ -168,6 +171,7 @@ impl<'a> CopyIn<'a> {
 
     /// Inserts the records that this piece of the stream completes.
     pub async fn piece(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
+        self.report.change(|progress| progress.bytes += bytes.len() as u64);
         match &mut self.binary {
             Some(reader) => reader.push(bytes)?,
             None if self.encoding.converts() => return Box::pin(self.encoded_piece(bytes)).await,
@@ -212,7 +216,7 @@ impl<'a> CopyIn<'a> {
         trigger::fire_statement(&self.table, 0, &[(TriggerKind::INSERT, &[])], self.context)
             .await?;
         match foreign_key::finish_statement(self.context).await {
-            Ok(()) => Ok(self.rows),
+            Ok(()) => Ok(self.report.rows()),
             Err(error) => Err(Box::pin(self.context.first_error(error)).await),
         }
     }
@@ -228,7 +232,7 @@ impl<'a> CopyIn<'a> {
             let line = self.line();
             match &mut self.parallel {
                 Some(parallel)
-                    if self.context.services.analytic().large_rows as u64 <= self.rows =>
+                    if self.context.services.analytic().large_rows as u64 <= self.report.rows() =>
                 {
                     if parallel.push(line, &record) {
                         Box::pin(self.write_converted(false)).await?;
@@ -274,7 +278,9 @@ impl<'a> CopyIn<'a> {
     async fn is_wanted(&self, row: &[Datum]) -> Result<bool, SqlError> {
         let Some(filter) = &self.filter else { return Ok(true) };
         self.context.tick(1).await;
-        Ok(Evaluator::of(self.context).value(filter, row).await? == Datum::Bool(true))
+        let is_wanted = Evaluator::of(self.context).value(filter, row).await? == Datum::Bool(true);
+        self.report.change(|progress| progress.excluded_rows += u64::from(!is_wanted));
+        Ok(is_wanted)
     }
 
     fn next_record(&mut self, at_end: bool) -> Result<Option<Bytes>, SqlError> {
@@ -315,7 +321,7 @@ impl<'a> CopyIn<'a> {
                 (records, Some(rows)) => {
                     self.writer.put_encoded(rows).await?;
                     let count = records.iter().count();
-                    self.rows += count as u64;
+                    self.report.add_rows(count);
                     self.context.open.count_rows(self.table.oid, RowEvent::Inserted, count as u64);
                 }
                 (records, None) => {
@@ -335,7 +341,7 @@ impl<'a> CopyIn<'a> {
             if self.is_wanted(&row).await? && self.complete(&mut row).await? {
                 let inserted = self.writer.insert(&row).await;
                 inserted.map_err(|error| in_line(error, &self.table.name, line, None))?;
-                self.rows += 1;
+                self.report.add_rows(1);
             }
             return Ok(());
         }
@@ -348,7 +354,7 @@ impl<'a> CopyIn<'a> {
                 .insert(&row)
                 .await
                 .map_err(|error| in_line(error, &self.table.name, line, Some(&shown())))?;
-            self.rows += 1;
+            self.report.add_rows(1);
         }
         Ok(())
     }
@@ -360,7 +366,7 @@ impl<'a> CopyIn<'a> {
         let kind = TriggerKind::INSERT | TriggerKind::ROW;
         let is_counted =
             trigger::fire(&self.table, kind, &[], None, Some(row), self.context).await?;
-        self.rows += u64::from(is_counted);
+        self.report.add_rows(is_counted.into());
         Ok(false)
     }
 

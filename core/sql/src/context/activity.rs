@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 
 use serde::{Deserialize, Serialize};
 
+use super::progress::OperationProgress;
 use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
 use crate::protocol::TransactionStatus;
@@ -40,6 +41,8 @@ pub struct Activity {
     pub query_start: Cell<Option<Wall>>,
     /// Since when its build of an index has waited for older transactions.
     pub build_waits_since: Cell<Option<Wall>>,
+    /// Its long operation. Only a [`ProgressReport`](super::progress::ProgressReport) changes it.
+    pub(super) progress: Cell<Option<OperationProgress>>,
     open: RefCell<Weak<OpenTransaction>>,
 }
 
@@ -56,6 +59,7 @@ impl Activity {
             query: RefCell::default(),
             query_start: Cell::default(),
             build_waits_since: Cell::default(),
+            progress: Cell::default(),
             open: RefCell::default(),
         })
     }
@@ -132,6 +136,7 @@ pub struct SessionView {
     pub query: String,
     pub query_start: Option<Wall>,
     pub awaits_lock: bool,
+    pub progress: Option<OperationProgress>,
     pub open: Option<OpenView>,
     /// The advisory locks, and whether each is granted.
     pub advisory: Vec<(Key, LockMode, bool)>,
@@ -190,6 +195,7 @@ impl SessionView {
             query: activity.shown_query(),
             query_start: activity.query_start.get(),
             awaits_lock: activity.awaits_lock(),
+            progress: activity.progress.get(),
             open,
             advisory: activity.advisory.list(),
         }
@@ -206,7 +212,7 @@ impl SessionView {
     pub fn bytes(&self) -> usize {
         let locks = self.advisory.len() + self.open.as_ref().map_or(0, |open| open.tables.len());
         let tls = self.tls.as_ref().map_or(0, |tls| 8 + tls.version.len() + tls.suite.len());
-        200 + tls + self.application.len() + self.query.len() + 40 * locks
+        250 + tls + self.application.len() + self.query.len() + 40 * locks
     }
 }
 

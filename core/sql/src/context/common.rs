@@ -21,8 +21,6 @@ pub struct ListedSession {
     /// The role that has logged in.
     pub role: u32,
     pub database: String,
-    /// The OID of the object that it builds, and the number of rows that are done.
-    pub progress: (u32, i64),
     /// The notifications that wait for it, if it has listened.
     pub queue_usage: Option<QueueUsage>,
 }
@@ -73,12 +71,5 @@ impl CommonServices {
         // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
         new.rowids.set(started.unix_ms() << 18);
         Arc::new(new)
-    }
-
-    /// Changes the progress that the views show for a session.
-    pub fn change_progress(&self, process: u32, change: impl FnOnce(&mut (u32, i64))) {
-        if let Some(session) = self.sessions.lock().by_process.get_mut(&process) {
-            change(&mut session.progress);
-        }
     }
 }

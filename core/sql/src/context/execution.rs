@@ -455,11 +455,3 @@ impl ExecContext {
         Ok(found)
     }
 }
-
-impl ExecContext {
-    /// Counts rows for the job of this session.
-    pub fn note_progress(&self, rows: usize) {
-        let process = self.facts.info.backend_pid.cast_unsigned();
-        self.services.common.change_progress(process, |(_, done)| *done += rows as i64);
-    }
-}

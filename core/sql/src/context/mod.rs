@@ -26,6 +26,7 @@ pub mod nesting;
 pub mod notices;
 pub mod notify;
 pub mod objects;
+pub mod progress;
 pub mod reader;
 pub mod references;
 pub mod replacements;

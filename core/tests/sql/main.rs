@@ -51,3 +51,4 @@ mod twins;
 mod upgrade;
 mod upsert;
 mod vacuum;
+mod validation;

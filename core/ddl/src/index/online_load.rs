@@ -53,7 +53,8 @@ impl IndexLoad {
         let source = backfill::reader_of(&snapshot, context);
         let filling = Filling { indexes: vec![at], ..Filling::default() };
         let old = Rc::new(table.clone());
-        let rows = backfill::table_from(&source, context, &old, &loaded, &filling).await?;
+        let owner = backfill::owner_of(table, context).await?;
+        let rows = backfill::fill_rows(&source, &owner, &old, &loaded, &filling).await?;
         Ok(Self { storage: (table.id, loaded.indexes[at].id), rows, snapshot })
     }
 

@@ -11,6 +11,8 @@ use shardforge_base::id::IndexId;
 use shardforge_base::key::{HashRange, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::Route;
+use shardforge_execute::columnar::portable::is_portable;
+use shardforge_execute::columnar::row_search::first_row;
 use shardforge_execute::constraints;
 use shardforge_execute::evaluator::Evaluator;
 use shardforge_execute::exclusion::check_entries;
@@ -73,20 +75,44 @@ pub(crate) async fn table(
     new: &TableDescriptor,
     filling: &Filling,
 ) -> Result<(), SqlError> {
-    table_from(context, context, old, new, filling).await.map(drop)
+    let owner = owner_of(old, context).await?;
+    // Workers search the columns for a violation. The row that they find gives the error.
+    if filling.operation(old, new) == LongOperation::Validate {
+        let target = Rc::new(TableAccess::new(Rc::new(new.clone())));
+        let condition = violation(&target, filling, &owner)?;
+        if is_portable(&condition) {
+            let report = context.report_progress(LongOperation::Validate, old.oid);
+            let found = Box::pin(first_row(Rc::clone(&target), condition, report, &owner)).await?;
+            let Some(row) = found else { return Ok(()) };
+            verify(&owner, &target, filling, &row).await?;
+        }
+    }
+    fill_rows(context, &owner, old, new, filling).await.map(drop)
 }
 
-/// The same with the rows that the transaction of `source` finds. Returns their number.
-pub(crate) async fn table_from(
-    source: &ExecContext,
+/// Returns a context in which the code of a table runs with the rights of its owner.
+pub(crate) async fn owner_of(
+    table: &TableDescriptor,
     context: &ExecContext,
-    old: &Rc<TableDescriptor>,
-    new: &TableDescriptor,
-    filling: &Filling,
-) -> Result<u64, SqlError> {
-    let owner = Box::new(context.as_owner(&*context.open.catalog().await?, old.owner));
+) -> Result<Rc<ExecContext>, SqlError> {
+    let owner = Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
     owner.nesting.allows_writes.set(context.nesting.allows_writes.get());
-    fill_rows(source, &owner, old, new, filling).await
+    Ok(owner)
+}
+
+/// Returns a condition that is true for a row which violates a new constraint. It has the order of [`verify`].
+fn violation(
+    target: &TableAccess,
+    filling: &Filling,
+    context: &ExecContext,
+) -> Result<Expr, SqlError> {
+    let is_null = |at: &usize| Expr::IsNull { expr: Box::new(Expr::Column(*at)), negated: false };
+    let mut violations = Vec::from_iter(filling.not_null.iter().map(is_null));
+    for at in &filling.checks {
+        let check = constraints::rules(target, context)?.checks[*at].clone();
+        violations.push(Expr::Not(Box::new(check)));
+    }
+    Ok(Expr::Or(violations))
 }
 
 /// Begins a further transaction that only reads. Its reads cannot conflict with writers.
@@ -108,7 +134,8 @@ pub(crate) fn reader_of(snapshot: &Rc<OpenTransaction>, context: &ExecContext) -
     ExecContext::new(services, Rc::clone(snapshot), Rc::from([]), context.facts.clone())
 }
 
-async fn fill_rows(
+/// Does the work of [`table`] row by row, for the rows that the transaction of `reader` finds. Returns their number.
+pub(crate) async fn fill_rows(
     reader: &ExecContext,
     context: &ExecContext,
     old: &Rc<TableDescriptor>,

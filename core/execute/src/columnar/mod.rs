@@ -14,6 +14,7 @@ pub(crate) mod job;
 pub(crate) mod paged;
 pub(crate) mod pipeline;
 pub mod portable;
+pub mod row_search;
 pub(crate) mod set;
 pub(crate) mod sort;
 pub(crate) mod sorted_group;

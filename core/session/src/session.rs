@@ -534,6 +534,12 @@ impl Session {
         if self.transactions.block == Block::Idle {
             self.transactions.began = self.services.clock.now().mono;
         }
+        self.start_timeout();
+    }
+
+    /// Gives the next statement the whole of the present `statement_timeout`.
+    #[inline]
+    pub(crate) fn start_timeout(&mut self) {
         let limit = self.settings.hot().statement_timeout;
         self.statement_deadline =
             (!limit.is_zero()).then(|| self.services.clock.now().mono + limit);

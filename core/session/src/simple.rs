@@ -138,6 +138,7 @@ impl Session {
             self.run_parsed(sql, parsed, several, is_last).await?;
             if !is_last {
                 self.flow_guarded().await?;
+                self.start_timeout();
             }
         }
         // With an older catalog, the reason may have been a table that was still missing.

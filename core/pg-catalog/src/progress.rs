@@ -158,7 +158,8 @@ pub(crate) async fn index_builds(source: &Source<'_>) -> Vec<Row> {
             .text("phase", "building index: scanning table")
     };
     let mut rows = operation_rows(source, &sessions, is_offline, details);
-    for table in source.catalog.present().tables(source.database) {
+    let catalog = source.catalog.present();
+    for table in catalog.databases().flat_map(|database| catalog.tables(database.oid)) {
         let builds =
             table.indexes.iter().filter_map(|index| Some((index.oid, index.options.build?)));
         rows.extend(
@@ -198,15 +199,21 @@ fn online_build(
         BuildPhase::Failed => return None,
     };
     let command = build.replaces.map_or("CREATE INDEX CONCURRENTLY", |_| "REINDEX CONCURRENTLY");
+    let database =
+        source.catalog.present().databases().find(|found| found.oid == table.database)?;
     let line = RowBuilder::nulls(source.view)
         .int4("pid", build.session.0.cast_signed())
-        .oid("datid", source.database)
-        .text("datname", &source.context.facts.database.name)
+        .oid("datid", database.oid)
+        .text("datname", &database.name);
+    if !shows_jobs(source, table) {
+        return Some(line.done());
+    }
+    let line = line
         .oid("relid", table.oid)
         .oid("index_relid", index)
         .text("phase", phase)
         .text("command", command);
-    Some(match done.filter(|_| may_count(source, table)) {
+    Some(match done {
         Some(rows) => with_index_counts(line, source, table.oid, rows).done(),
         None => line.done(),
     })
@@ -219,13 +226,17 @@ pub(crate) async fn table_jobs(source: &Source<'_>) -> Vec<Row> {
     for table in source.catalog.present().tables(source.database) {
         for (job, constraint) in table.open_jobs().filter(|(job, _)| !job.attempts.is_abandoned) {
             let command = constraint.map_or("REFRESH MATERIALIZED VIEW", |_| "VALIDATE CONSTRAINT");
-            let mut line = RowBuilder::nulls(source.view)
-                .int4("pid", job.session.0.cast_signed())
+            let line = RowBuilder::nulls(source.view).int4("pid", job.session.0.cast_signed());
+            if !shows_jobs(source, table) {
+                rows.push(line.done());
+                continue;
+            }
+            let mut line = line
                 .oid("relid", table.oid)
                 .text("command", command)
                 .text("name", constraint.unwrap_or(&table.name));
             let done = rows_done(&sessions, job.session, |progress| progress.relation == table.oid);
-            if let Some(done) = done.filter(|_| may_count(source, table)) {
+            if let Some(done) = done {
                 let Scanned { done, total } = Scanned::of(source, table.oid, done);
                 line = line.int8("tuples_done", done).int8("tuples_total", total);
             }
@@ -246,8 +257,8 @@ fn rows_done(
     Some(session.progress.filter(is_of_job).map_or(0, |progress| progress.rows))
 }
 
-/// Whether the role may see the counts of a table's jobs.
-fn may_count(source: &Source<'_>, table: &TableDescriptor) -> bool {
+/// Whether the role may see more of a table's jobs than their processes. A job runs as the owner once its session is gone.
+fn shows_jobs(source: &Source<'_>, table: &TableDescriptor) -> bool {
     let authority = source.context.authority(&source.catalog);
     [table.owner, READ_ALL_STATS].into_iter().any(|role| authority.reaches(role, Reach::Privileges))
 }

@@ -115,3 +115,22 @@ fn vacuum_is_shown_while_it_waits_for_an_older_reader() {
     let phase = world.query(&observer, "select phase from pg_stat_progress_vacuum");
     assert!(phase.starts_with("vacuuming heap\n"), "{phase}");
 }
+
+#[test]
+fn a_job_shows_only_its_process_to_other_roles() {
+    for (statement, hidden) in [
+        (
+            "create index concurrently on t ((gate(v) + 1))",
+            "select 0 < pid, num_nonnulls(relid, index_relid, command, phase, tuples_done) from pg_stat_progress_create_index",
+        ),
+        (
+            "alter table t validate constraint c",
+            "select 0 < pid, num_nonnulls(relid, command, name, tuples_done) from shardforge_jobs",
+        ),
+    ] {
+        let (mut world, worker, observer) = start();
+        world.query(&observer, "alter table t add constraint c check (0 < gate(v)) not valid; create role ann; set role ann");
+        begin(&mut world, &worker, statement);
+        assert_eq!(world.query(&observer, hidden), "t|0\nSELECT 1\n", "{statement}");
+    }
+}

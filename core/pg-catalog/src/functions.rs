@@ -8,8 +8,9 @@ use crate::partitions::{ancestors, constraint_text, partition_key_text, partitio
 use crate::privileges::Inquired::*;
 use crate::tuning::{statistics_are_visible, statistics_expressions, statistics_text};
 use crate::{
-    activity, comments, counters, definition, description, names, paths, privileges, properties,
-    publications, references, routines, server, signatures, statistics, telemetry, views,
+    activity, comments, counters, database_boundary, definition, description, names, paths,
+    privileges, properties, publications, references, routines, server, signatures, statistics,
+    telemetry, views,
 };
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::identifier;
@@ -368,9 +369,10 @@ pub static CATALOG_FUNCTIONS: CatalogFunctions = CatalogFunctions {
     text_dictionary: |context, oid| names::scope(context, &*context.catalog()?).dictionary(oid),
 };
 
-fn call(context: &ExecContext, mut arguments: Arguments<'_>) -> Outcome {
+fn call(context: &ExecContext, arguments: Arguments<'_>) -> Outcome {
+    let values = database_boundary::hidden_from(arguments.function.name, arguments.values, context);
     match implementation(arguments.function.oid) {
-        Some((_, code)) => code(context, &mut arguments),
+        Some((_, code)) => code(context, &mut Arguments { values: &values, ..arguments }),
         None => Err(SqlError::unsupported(format!("function {} here", arguments.function.name))),
     }
 }

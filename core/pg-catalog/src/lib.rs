@@ -11,6 +11,7 @@ mod activity;
 mod cluster;
 mod comments;
 mod counters;
+mod database_boundary;
 mod defined;
 mod definition;
 mod depend;

@@ -111,7 +111,8 @@ pub(crate) fn no_schema(name: &str) -> SqlError {
 
 /// Returns the name of an object as `regclass` and similar types display it.
 pub fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<String> {
-    let catalog = context.catalog().ok()?;
+    let catalog =
+        context.catalog().ok().filter(|_| !crate::database_boundary::is_beyond(oid, context))?;
     match ty {
         DataType::Regclass => match catalog.relation_by_oid(oid) {
             Some(relation) => Some(relation_name(context, &catalog, relation)),

@@ -12,6 +12,7 @@ mod catalog_cost;
 mod code_rights;
 mod copy_options;
 mod counters;
+mod database_boundary;
 mod encodings;
 mod handlers;
 mod harness;

@@ -178,7 +178,8 @@ async fn state(
 fn sequence_of(context: &ExecContext, args: &[Datum]) -> Result<Rc<SequenceDescriptor>, SqlError> {
     let oid = args.first().and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok());
     let catalog = context.catalog()?;
-    match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
+    let relation = oid.and_then(|oid| catalog.relation_by_oid(oid));
+    match relation.filter(|relation| relation.database() == context.facts.database.oid) {
         Some(Relation::Sequence(sequence)) => Ok(Rc::clone(sequence)),
         Some(other) => {
             let message = format!("\"{}\" is not a sequence", other.name());

@@ -1,4 +1,4 @@
-//! Hides the objects of other databases from the functions and casts that take an OID.
+//! Hides the objects of other databases from the functions, casts and parameters that take an OID.
 //!
 //! One catalog has the objects of all databases, and a client can name any OID. Such an object counts as missing, as in PostgreSQL.
 
@@ -17,7 +17,7 @@ const MISSING: u32 = FIRST_USER_OID - 1;
 const LARGE_OBJECTS: u32 = 2613;
 
 /// Returns the database of the object with an OID. The OID of an array type may be that of its element with a mark.
-fn database_of(catalog: &Catalog, oid: u32) -> Option<u32> {
+pub fn database_of(catalog: &Catalog, oid: u32) -> Option<u32> {
     let element = oid & !(NESTED_ARRAYS | RELATION_ARRAYS);
     if element < FIRST_USER_OID {
         return None;

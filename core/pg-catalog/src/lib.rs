@@ -58,6 +58,7 @@ mod views;
 
 pub use cluster::index_methods;
 pub use comments::EXTENSIONS;
+pub use database_boundary::database_of;
 pub use definition::key as key_text;
 pub use functions::{CATALOG_FUNCTIONS, implementation};
 pub use keys::WantedValues;

@@ -322,7 +322,10 @@ impl Session {
             Some(open) => open.catalog().await?,
             None => services.catalog.refresh(&services.source).await?,
         };
-        self.plan_facts(catalog).type_of_oid(oid).ok_or_else(|| unsupported_type(oid))
+        let database = shardforge_pg_catalog::database_of(&catalog, oid);
+        let facts = self.plan_facts(catalog);
+        let is_visible = database.is_none_or(|database| database == self.database.oid);
+        facts.type_of_oid(oid).filter(|_| is_visible).ok_or_else(|| unsupported_type(oid))
     }
 
     /// Returns the statement's plan for the catalog of its transaction.

@@ -1,6 +1,8 @@
-//! No function and no cast shows an object of another database.
+//! No function, cast or parameter shows an object of another database.
 
-use crate::harness::World;
+use shardforge_core::sql::protocol::ClientRequest;
+
+use crate::harness::{Client, World, new_replies};
 
 const OBJECTS: &str = "create schema hidden; create type hidden.mood as enum ('low'); create type pair as (a int, b int);
     create domain positive as int constraint above check (0 < value); create collation sorted (locale = 'C');
@@ -83,4 +85,29 @@ fn a_large_object_keeps_its_comment_if_another_database_has_its_oid() {
     );
     let comment = world.query(&client, &format!("select obj_description({oid}, 'pg_largeobject')"));
     assert_eq!(comment, "mine\nSELECT 1\n");
+}
+
+#[test]
+fn a_parameter_cannot_have_a_type_of_another_database() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create database vault");
+    let owner = world.client_of("vault", &[]);
+    world.query(&owner, "create type mood as enum ('low'); create table pay (sum int)");
+    for name in ["mood", "mood[]", "pay", "pay[]"] {
+        let answer = world.query(&owner, &format!("select '{name}'::regtype::oid"));
+        let oid: u32 = answer.lines().next().unwrap().parse().unwrap();
+        let mut accepts = |client: &Client| {
+            let sql = "select $1".to_owned();
+            client.send(ClientRequest::Parse {
+                name: String::new(),
+                sql,
+                parameter_types: vec![oid],
+            });
+            client.send(ClientRequest::Sync);
+            world.run();
+            !new_replies(&mut world, client).contains("ERROR")
+        };
+        assert_eq!([accepts(&owner), accepts(&client)], [true, false], "{name}");
+    }
 }

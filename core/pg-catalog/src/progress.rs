@@ -246,7 +246,7 @@ pub(crate) async fn table_jobs(source: &Source<'_>) -> Vec<Row> {
     rows
 }
 
-/// Returns the rows that the session of a job has done for it, or `None` if that session is gone.
+/// Returns the rows that a job's session has handled, or `None` if that session is gone.
 fn rows_done(
     sessions: &[SessionView],
     identity: (u32, Wall),

@@ -50,7 +50,7 @@ impl Filling {
         !(self.not_null.is_empty() && self.checks.is_empty() && self.indexes.is_empty())
     }
 
-    /// Returns what the views of progress show for it.
+    /// Returns the kind of work that the views of progress show for this filling.
     fn operation(&self, old: &TableDescriptor, new: &TableDescriptor) -> LongOperation {
         if old.id != new.id {
             return LongOperation::Rewrite;
